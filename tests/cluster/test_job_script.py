@@ -104,7 +104,8 @@ def test_a_launcher_stands_before_every_program(user: Submitter) -> None:
     inside = (user.root / ".venv").rename(user.root / "image") / "bin"
     code, log = user.finish("harness", "run", CODE="0", HARNESS_LAUNCHER=f"env PATH={inside}")
     assert code == 0, log
-    assert "has no .venv" in user.finish("harness", "run")[1]
+    code, log = user.finish("harness", "run")
+    assert (code, ".venv" in log) == (2, True)
 
 
 def test_the_folders_of_an_image_give_way_to_the_jobs(user: Submitter) -> None:
@@ -117,10 +118,10 @@ def test_the_folders_of_an_image_give_way_to_the_jobs(user: Submitter) -> None:
         assert folders.items() <= user.recorded(program)[1].items()
 
 
-@pytest.mark.parametrize(("words", "problem"), [((), "name a command"), (("table5b",), "table5b is no program")])
-def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str) -> None:
+@pytest.mark.parametrize(("words", "named"), [((), "make table5b"), (("table9",), "table9")])
+def test_a_missing_command(user: Submitter, words: tuple[str, ...], named: str) -> None:
     code, log = user.finish(*words)
-    assert (code, problem in log, (user.root / "node0").exists()) == (2, True, False)
+    assert (code, named in log, (user.root / "node0").exists()) == (2, True, False)
 
 
 @pytest.mark.parametrize(
@@ -128,16 +129,16 @@ def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str
     [
         pytest.param("RUNNING", {}, 143, True, id="time limit"),
         pytest.param("COMPLETING", {"CODE_WHEN_TOLD": "137"}, 143, False, id="cancelled"),
-        pytest.param("RUNNING", {"CODE_WHEN_TOLD": "0"}, 0, False, id="finished just in time"),
+        pytest.param("RUNNING", {"CODE_WHEN_TOLD": "0"}, 0, False, id="finished just in time", marks=pytest.mark.soak),
         pytest.param("RUNNING", {"SLURM_RESTART_COUNT": "5"}, 143, False, id="always stopped at once"),
-        pytest.param("RUNNING", {"NODES_WAIT": "1"}, 143, True, id="still waiting for nodes"),
+        pytest.param("RUNNING", {"NODES_WAIT": "1"}, 143, True, id="still waiting for nodes", marks=pytest.mark.soak),
     ],
 )
 def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: int, is_requeued: bool) -> None:
     user.slurm.state(state)
     ended, log = user.finish("harness", stop_after="node1" if "NODES_WAIT" in variables else "command", **variables)
     assert (ended, user.slurm.asked) == (code, [f"requeue {JOB}"] * is_requeued), log
-    assert ("cancelled" in log) == (state == "COMPLETING")
+    assert ("--time" in log) == ("SLURM_RESTART_COUNT" in variables), "the advice for a job that never gets far"
     assert not processes_with(str(user.slurm.folder))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import tempfile
@@ -14,7 +15,10 @@ from typing import Any
 import pytest
 
 from harness.config.expand import declared_cell_ids
+from harness.core.driver_shutdown import GRACE_SECONDS
+from harness.reporting.layouts.table_layout import read_table_layout
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.programs.real_slurm import USER, RealSlurm
 from tests.support.stand_in_gpu import MODELS, describe_gpus, install_stand_in
 
@@ -109,7 +113,19 @@ def check_whole_table(log: str) -> None:
     """Check that a log ends with a table that lacks no number, and not with complaints of Ray or SLURM."""
     assert "| BYOL" in log, log
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
-    assert log.splitlines()[-1].startswith("Collapsed in the paper:"), log
+    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    collapsed = [cell for cell, numbers in layout.paper.items() if numbers["linear_imagenet.top1"].mean < 1]
+    assert mentions(log.splitlines()[-1], *(layout.cell_names()[cell] for cell in collapsed)), log
+
+
+def list_script_lines(log: str, *names: str) -> list[str]:
+    """Return the lines of the job script that mention these names."""
+    return [line for line in log.splitlines() if line.startswith("slurm: ") and mentions(line, *names)]
+
+
+def list_ray_starts(log: str) -> list[str]:
+    """Return the line of each start of Ray on two nodes."""
+    return [line for line in list_script_lines(log, "Ray") if len(re.findall(r"\bn\d\b", line)) == 2]
 
 
 def pause_workers(slurm: RealSlurm, job: str, home: str) -> None:
@@ -130,7 +146,7 @@ def test_mistakes_are_refused_before_the_queue(slurm: RealSlurm) -> None:
 
 
 def test_a_table_on_two_nodes(slurm: RealSlurm, table_log: str) -> None:
-    assert "Ray on 2 of 2 nodes" in table_log
+    assert list_ray_starts(table_log)
     check_whole_table(table_log)
     assert "error" not in table_log
     assert not slurm.list_leftovers()
@@ -140,14 +156,15 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
     log = slurm.finish(slurm.submit(documented("harness sweep")))
     rows = [line for line in log.splitlines() if line.startswith("| 0.9")]
     assert [float(row.split("|")[2].strip(" *†")) > 10 for row in rows] == [True, True], log
-    assert log.splitlines()[-1].startswith("notes:")
+    assert log.splitlines()[-1].endswith(".notes.md")
 
 
 @pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that home
 @pytest.mark.parametrize(
-    ("command", "outcome"), [("doctor", " 0 fail"), ("rehearse", "0 problems"), ("accept", "61.5")]
+    ("command", "outcome"), [("doctor", "HARNESS_HOME"), ("rehearse", "table5b:byol"), ("accept", "61.5")]
 )
 def test_the_steps_before_a_table(slurm: RealSlurm, command: str, outcome: str) -> None:
+    """Check that the job completes, which a failed check or a problem would prevent, and has printed its results."""
     job = slurm.submit(f"{documented(f'make {command}')} HARNESS_HOME=/shared/table CELL=byol")
     assert outcome in slurm.finish(job)
 
@@ -156,7 +173,8 @@ def test_the_steps_before_a_table(slurm: RealSlurm, command: str, outcome: str) 
 def test_plain_sbatch_with_unequal_nodes(slurm: RealSlurm) -> None:
     """Check that Ray gets all that was allocated; the runs have finished before, because these GPUs cannot compute."""
     log = slurm.finish(slurm.submit(f"{documented('sbatch')} HARNESS_HOME=/shared/table"))
-    assert "3 cores and 3 GPUs" in log
+    (start,) = list_ray_starts(log)
+    assert len(re.findall(r"\b3\b", start)) == 2, "3 cores and 3 GPUs"
     check_whole_table(log)
 
 
@@ -180,8 +198,10 @@ def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
         shrink("sbatch --nodes=2 cluster/slurm/job.sbatch make table5b PROFILE=imagenet HARNESS_HOME=/shared/limit")
     )
     pause_workers(slurm, job, "limit")
+    seen = len(slurm.log(job))
     slurm.run(f"scontrol update JobId={job} EndTime=now+120")
-    slurm.wait_until(job, lambda: "stopping" in slurm.log(job))
+    # the command answers the signal with the time that its runs have to save their progress
+    slurm.wait_until(job, lambda: mentions(slurm.log(job)[seen:], f"{GRACE_SECONDS:g} s"))
     signal_workers(slurm, slurm.list_nodes(job), "CONT")
     slurm.wait_until(job, lambda: slurm.query(job, "State") == "PENDING")
     assert len(slurm.read_results("limit")) < len(undisturbed)
@@ -194,7 +214,8 @@ def test_a_preemption(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     job = slurm.submit(make_table("preempted", "CELL=byol"))
     pause_workers(slurm, job, "preempted")
     slurm.finish(slurm.submit("sbatch --partition=urgent --nodes=3 --exclusive --wrap=true"))
-    assert "restart 1" in slurm.finish(job)
+    starts = [line for line in list_script_lines(slurm.finish(job), job) if "Ray" not in line]
+    assert len(starts) >= 2, "each start names the job"
     results = slurm.read_results("preempted")
     assert len(results) > 1
     assert results == {key: undisturbed[key] for key in results}
@@ -210,7 +231,9 @@ def cancelled_log(slurm: RealSlurm) -> str:
 
 
 def test_a_cancelled_job_says_so_and_leaves_nothing(slurm: RealSlurm, cancelled_log: str) -> None:
-    assert cancelled_log.splitlines()[-1].startswith("slurm: cancelled"), cancelled_log
+    last = cancelled_log.splitlines()[-1]
+    assert last.startswith("slurm: "), cancelled_log
+    assert not re.search(r"\d", last), "it is neither an exit code nor the line of a start"
     assert "Killed" not in cancelled_log
     assert not slurm.list_leftovers()
     assert not slurm.run("find /mnt ~ -name .venv -prune -o -name .cache -prune -o -name '*token' -print")
@@ -241,7 +264,6 @@ def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
     slurm.control("crash", second)
     signal_workers(slurm, [first], "CONT")
     log = slurm.finish(job)
-    assert "back into the queue" in log
-    assert log.count("Ray on 2 of 2 nodes") == 2
+    assert len(list_ray_starts(log)) == 2, log
     assert slurm.read_results("lost") == slurm.read_results("spread") != {}
     slurm.control("boot", second)

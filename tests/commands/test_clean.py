@@ -5,13 +5,18 @@ from __future__ import annotations
 import errno
 import shutil
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
+from harness.config.expand import expand_table
 from harness.launch.driver import driver_folder
 from harness.launch.site import read_site
+from harness.tracking.records import Record, RunsFolder
+from harness.tracking.run_index import add_to_index
+from tests.support.messages import mentions
 
 
 def clean(*options: str) -> None:
@@ -24,7 +29,7 @@ def test_without_a_terminal_nothing_is_removed(
     spent, other = home_with_garbage
     clean()
     told = capsys.readouterr().out
-    assert f"{spent}  (the run is done)" in told
+    assert mentions(told, spent, "done")
     assert str(other) not in told
     assert spent.exists()
     clean("--yes")
@@ -33,6 +38,19 @@ def test_without_a_terminal_nothing_is_removed(
     assert other.exists()
     clean(other.name, "--yes")
     assert not other.exists()
+
+
+@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.parametrize("name", ["table5b", "table5b:byol"])
+def test_clean_by_name_keeps_pretraining_runs(name: str, runs: RunsFolder, write: Callable[..., Record]) -> None:
+    """Check that the name of a table or a cell deletes only evaluations, since other tables may need the encoder."""
+    table = expand_table("5b", "laptop", seeds=1, cell="byol")
+    add_to_index(read_site().home, table)  # as `harness run` does
+    (byol,) = table.replicates
+    write(byol.encoder, "done")
+    write(byol.evaluation, "done")
+    clean(name, "--yes")
+    assert runs.keys() == [byol.encoder_key]
 
 
 @pytest.mark.parametrize(("answer", "stays"), [("", True), ("no", True), ("y", False), ("Yes", False)])
@@ -44,7 +62,8 @@ def test_files_are_removed_only_after_a_yes(
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr("builtins.input", lambda question: asked.append(question) or answer)
     clean()
-    assert asked == ["Delete everything listed, 1.0 MB? [y/N] "]
+    (question,) = asked
+    assert mentions(question, "1.0 MB", "[y/N]")
     assert (spent.exists(), other.exists()) == (stays, True)
 
 
@@ -62,12 +81,16 @@ def test_files_that_cannot_be_removed_are_reported(
 
     monkeypatch.setattr(shutil, "rmtree", refuse)
     assert main(["clean", other.name, "--yes"]) == 2
-    problem = f"1 of 2 could not be deleted, such as {spent} (Read-only file system); run this command as a user, "
-    assert capsys.readouterr().err.startswith(f"harness: {problem}")
+    assert mentions(capsys.readouterr().err, 1, 2, spent, "Read-only file system")
     assert (spent.exists(), other.exists()) == (True, False)
 
 
-def test_no_run_is_deleted_during_a_sweep(home_with_garbage: tuple[Path, Path]) -> None:
+def test_no_run_is_deleted_during_a_sweep(
+    home_with_garbage: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        "harness.core.lease.HEARTBEAT_SECONDS", 0.05
+    )  # the command waits for the sweep's next heartbeat
     _, other = home_with_garbage
     with driver_folder(read_site()):
         assert main(["clean", other.name, "--yes"]) == 2

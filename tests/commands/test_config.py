@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ import yaml
 from harness.cli import main
 from harness.config.names import experiment_file_names
 from harness.specs.run_key import flatten_settings
+from tests.support.messages import mentions
 
 RECIPE = "byol_r50_300ep"
 pytestmark = pytest.mark.usefixtures("own_checkout")
@@ -27,6 +29,7 @@ def list_values(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str
     return printed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("evaluation", experiment_file_names("evaluations"))
 def test_every_setting_has_a_meaning(evaluation: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "evaluate.data.dataset" in list_values(capsys, RECIPE, "--evaluate", evaluation)
@@ -43,26 +46,28 @@ def test_the_values_are_those_of_the_files(own_checkout: Path, capsys: pytest.Ca
     assert main(["config", "settings", RECIPE, "nonsense"]) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("word", "meant"),
     [
-        ("lr", "'optimizer.base_lr'"),
-        ("optimizer.learning_rate", "'optimizer.base_lr'"),
-        ("epochs", "'schedule.epochs'"),
-        ("batch_size", "'schedule.update_batch' or 'schedule.statistics_batch'"),
-        ("wd", "'optimizer.weight_decay'"),
-        ("weight_decy", "'optimizer.weight_decay'"),
-        ("tau", "'objective.tau_base'"),
-        ("ema", "'objective.tau_base'"),
-        ("momentum", "'optimizer.momentum' or 'objective.tau_base'"),
-        ("temperature", "'objective.temperature'"),
-        ("evaluate.lr", "'evaluate.learning_rates'"),
+        ("lr", ["optimizer.base_lr"]),
+        ("optimizer.learning_rate", ["optimizer.base_lr"]),
+        ("epochs", ["schedule.epochs"]),
+        ("batch_size", ["schedule.update_batch", "schedule.statistics_batch"]),
+        ("wd", ["optimizer.weight_decay"]),
+        ("weight_decy", ["optimizer.weight_decay"]),
+        ("tau", ["objective.tau_base"]),
+        ("ema", ["objective.tau_base"]),
+        ("momentum", ["optimizer.momentum", "objective.tau_base"]),
+        ("temperature", ["objective.temperature"]),
+        ("evaluate.lr", ["evaluate.learning_rates"]),
     ],
 )
-def test_usual_words_suggest_the_settings(word: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_usual_words_suggest_the_settings(word: str, meant: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     for option, values in (("--grid", "1,2"), ("--over", "log:1:2")):
         assert main(["plan", RECIPE, option, f"{word}={values}"]) == 2
-        assert f"; did you mean {meant}?" in capsys.readouterr().err
+        settings = re.findall(r"\w+\.\w+", capsys.readouterr().err)
+        assert [setting for setting in settings if setting != word] == meant
 
 
 @pytest.mark.parametrize(
@@ -80,4 +85,4 @@ def test_usual_words_in_files(
     path = own_checkout / "experiments" / f"{file}.yaml"
     path.write_text(path.read_text().replace(old, new))
     assert main(["plan", "5b"]) == 2
-    assert "; did you mean 'optimizer.base_lr'?" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, path.name, "lr", "optimizer.base_lr")

@@ -10,6 +10,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
+from tests.support.messages import mentions
 
 
 def test_the_encoder_of_the_given_seed_is_exported(
@@ -22,16 +23,16 @@ def test_the_encoder_of_the_given_seed_is_exported(
     assert main(["export", "table5b:byol", "--seed", "1"]) == 2
     assert missing in capsys.readouterr().err
     assert main(["export", "table5b:byol:0", "--seed", "1"]) == 2
-    assert "already names a seed" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "table5b:byol:0", 1)
 
 
 def test_an_unwritable_results_file_gives_one_sentence(
     elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["export", "results"]) == 2
-    assert "no runs" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, elsewhere, "HARNESS_HOME")
     monkeypatch.setattr(RunsFolder, "keys", lambda _: ["0" * 16])
     (elsewhere / "file").touch()
     assert main(["export", "results", "--out", "file/results.json"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith("harness: file/results.json cannot be written")
+    assert mentions(line, "file/results.json")

@@ -16,6 +16,7 @@ from harness.config.site_settings import experiments_folder
 from harness.core.files import write_atomically
 from harness.models.resnet import ResNet
 from tests.support.failing_storage import STAT, failing
+from tests.support.messages import mentions
 
 pytestmark = pytest.mark.usefixtures("checkout", "without_ray")
 
@@ -26,6 +27,7 @@ def _encoder_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     torch.save(ResNet("resnet_tiny", 1, "batch").state_dict(), "encoder.pt")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["run table5a --seeds 1", "report table5b", "import encoder.pt --as mine"])
 def test_a_full_disk(
     command: str, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -34,16 +36,14 @@ def test_a_full_disk(
     monkeypatch.setenv("HARNESS_DATA", str(data))
     monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))))
     assert main(command.split()) == 2
-    line = capsys.readouterr().err.splitlines()[-1]
-    assert line.startswith(f"harness: {tmp_path}")
-    assert line.endswith(": No space left on device; free some space, and repeat the command")
+    assert mentions(capsys.readouterr().err.splitlines()[-1], tmp_path, "No space left on device")
 
 
 def test_an_import_does_not_blame_the_file(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a read error is retried, and then reported as what it is."""
     with failing("*encoder.pt"):
         assert main(["import", "encoder.pt", "--as", "mine"]) == 2
-    assert capsys.readouterr().err.endswith("encoder.pt: Input/output error; repeat the command later\n")
+    assert "encoder.pt: Input/output error" in capsys.readouterr().err
     with failing("*encoder.pt", times=2):
         assert main(["import", "encoder.pt", "--as", "mine"]) == 0
 

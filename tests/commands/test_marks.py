@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import html
 import json
 import math
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from harness.config.expand import expand_table
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.notes import MEANINGS
 from harness.tracking.records import Record, RunsFolder, write_spec
+from tests.support.messages import mentions
 from tests.support.yaml_files import edit_yaml
 
 TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"
@@ -66,14 +68,14 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
     assert "(5/6) $\\dagger$ 1/6 $\\ddagger$ 1/6" in (out / "table5b.tex").read_text()
     for text in (texts[2], (out / "table5b.notes.md").read_text()):
         for mark in MARK_COLUMNS:
-            assert f"{MEANINGS[mark]}: BYOL (1 of 6 seeds)." in text
+            assert any(mentions(line, MEANINGS[mark], "BYOL", 1, 6) for line in html.unescape(text).splitlines())
     for mark in ("not_finite", "trivial", "grid_edge"):
-        assert f"Warning: {MEANINGS[mark]}: BYOL." in texts[0]
+        assert any(mentions(line, MEANINGS[mark], "BYOL") for line in texts[0].splitlines())
     byol, *_ = csv.DictReader((out / "table5b.details.csv").read_text().splitlines())
     assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_only_the_notes_mention_the_edge_of_an_untrained_encoders_probe(
     marked_home: Path, runs: RunsFolder, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:

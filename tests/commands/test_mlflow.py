@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import socket
 import subprocess
@@ -14,6 +15,9 @@ import pytest
 import requests
 
 from harness.cli import main
+from harness.commands.mlflow import USER_NAME
+from harness.tracking.mlflow import FILES_ROW
+from tests.support.messages import mentions
 from tests.support.programs.ports import free_port
 from tests.support.written_runs import write_sweep
 
@@ -38,8 +42,9 @@ def test_a_port_in_use_is_refused_before_mlflow_starts(capsys: pytest.CaptureFix
         other.listen()
         port = other.getsockname()[1]
         assert main(["mlflow", "ui", "--port", str(port)]) == 2
-    told = f"harness: port {port} cannot be used (Address already in use); choose another with --port\n"
-    assert capsys.readouterr() == ("", told)
+    printed, told = capsys.readouterr()
+    assert (printed, len(told.splitlines())) == ("", 1)
+    assert mentions(told, port, "Address already in use", "--port")
 
 
 def test_the_address_of_a_server_is_printed_without_its_password(
@@ -73,7 +78,7 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     ):
         held.callback(interface.terminate)  # if the test fails, `Popen` would wait forever
         assert interface.stdout is not None
-        assert interface.stdout.readline() == "starting MLflow ...\n"
+        assert mentions(interface.stdout.readline(), "MLflow")
         page = interface.stdout.readline().removeprefix(f"rates (laptop)  {address}/#/experiments/")
         experiment = page.partition("/runs?")[0]
         assert address in interface.stdout.readline()
@@ -81,18 +86,20 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
             for account in (None, ("admin", "password1234"), ("harness", "")):
                 answer = requests.request(method, address + path, json={"experiment_id": experiment}, auth=account)
                 assert answer.status_code == 401, path
-        *_, user, _, _, _, password = interface.stdout.readline().split()
+        sign_in = interface.stdout.readline()
+        assert mentions(sign_in, USER_NAME)
+        (password,) = re.findall("[0-9a-f]{32}", sign_in)
         servers = psutil.Process(interface.pid).children(recursive=True)
         assert password not in str([server.cmdline() for server in servers])
         accounts = Path(servers[0].environ()["MLFLOW_AUTH_CONFIG_PATH"]).parent
         assert accounts.stat().st_mode & 0o077 == 0
-        monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", user)
+        monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", USER_NAME)
         monkeypatch.setenv("MLFLOW_TRACKING_PASSWORD", password)
         client = MlflowClient(address)
         assert f"mlflow.sharedViewState.{page.split('=')[-1].strip()}" in client.get_experiment(experiment).tags
-        (files,) = client.search_runs([experiment], "attributes.run_name = 'definition and tables'")
+        (files,) = client.search_runs([experiment], f"attributes.run_name = '{FILES_ROW}'")
         asked = {"run_uuid": files.info.run_id, "path": "rates.md"}
-        table = requests.get(f"{address}/get-artifact", params=asked, auth=(user, password))
+        table = requests.get(f"{address}/get-artifact", params=asked, auth=(USER_NAME, password))
         assert table.content == (tmp_path / "home/experiments/rates/laptop/rates.md").read_bytes()
         interface.send_signal(signal.SIGINT)
         assert interface.communicate() == ("", "")

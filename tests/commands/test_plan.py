@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from harness.launch.plan import make_plan
 from harness.launch.site import Site
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record, RunsFolder
+from tests.support.messages import mentions, raises_naming
 
 IMAGENET = ("--profile", "imagenet")
 
@@ -60,18 +62,23 @@ def told(capsys: pytest.CaptureFixture[str], *arguments: str) -> Any:
     return json.loads(capsys.readouterr().out)
 
 
+def count_missing(lines: list[str]) -> int:
+    """Return the number of lines that have a run key and the state `missing`."""
+    return len(re.findall(r"[0-9a-f]{16} +missing", "\n".join(lines)))
+
+
 def test_the_answer_comes_first_and_runs_are_listed_on_request(capsys: pytest.CaptureFixture[str]) -> None:
     answer = printed(capsys, "5b", *IMAGENET, "--gpus", "64")
     assert len(answer) <= 5
     assert max(map(len, answer)) <= 80
     everything = printed(capsys, "5b", *IMAGENET, "--gpus", "64", "--runs", "--details")
     assert everything[: len(answer)] == answer
-    assert sum("missing" in line for line in everything) == 48
+    assert count_missing(everything) == 48
     two = printed(capsys, "5b", "table5a", "5b", *IMAGENET)
     assert [line.split()[0] for line in two[-2:]] == ["5b", "5a"]
     assert two[-2].split()[1:5] == ["8", "48", "0", "48"]
     both = printed(capsys, "5b", "5a", *IMAGENET, "--runs")
-    assert sum("missing" in line for line in both) == 72, "the two tables share 6 of their 78 runs"
+    assert count_missing(both) == 72, "the two tables share 6 of their 78 runs"
 
 
 def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,32 +107,28 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
     assert {run["fits_on_gpus"] for run in pretrainings} == {8}
     assert all(40 < run["gpu_memory_gb"] < 80 for run in pretrainings)
     assert {data["cluster"]["gpus_of_runs"][run["key"]] for run in pretrainings} == {8}
-    assert "GPUs a run: 8 for 48 runs" in lines
-    assert any(line.endswith(f"8 x {pretrainings[0]['gpu_memory_gb']:.0f} GB") for line in lines)
+    assert any(mentions(line, 8, 48) for line in lines[:5]), "8 GPUs for each of the 48 runs"
+    assert any(mentions(line, pretrainings[0]["key"], 8, round(pretrainings[0]["gpu_memory_gb"])) for line in lines)
     monkeypatch.setenv("HARNESS_WORKERS", "16")
     asked = told(capsys, *request)["cluster"]["gpus_of_runs"]
     assert {asked[run["key"]] for run in pretrainings} == {16}
     monkeypatch.setenv("HARNESS_WORKERS", "1")
-    assert any("on 1 GPU" in note for note in told(capsys, *request)["notes"])
+    assert any(mentions(note, "table5b:byol", 1, "80 GB") for note in told(capsys, *request)["notes"])
 
 
 def test_the_setting_that_a_refusal_names_is_the_largest_that_fits(capsys: pytest.CaptureFixture[str]) -> None:
     request = ["plan", "5b", "--cell=byol", "--profile=imagenet", "--gpu=h100", "--gpus=2"]
     assert main(request) == 2
-    setting, _, batch = capsys.readouterr().err.split()[-1].partition("=")
+    ((setting, batch),) = re.findall(r"(schedule\.\w+)=(\d+)", capsys.readouterr().err)
     assert main([*request, "--set", f"{setting}={batch}"]) == 0
     assert main([*request, "--set", f"{setting}={2 * int(batch)}"]) == 2
 
 
 @pytest.mark.parametrize(
-    ("gpu", "nodes", "reason"),
+    ("gpu", "nodes", "names"),
     [
-        (
-            "v100",
-            [{"CPU": 64.0, "GPU": 8.0, GPU_MEMORY_KEY: 32.0, NO_BFLOAT16_KEY: 8.0}] * 8,
-            "does not support bfloat16",
-        ),
-        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], "92 GB a GPU on 2 GPUs"),
+        ("v100", [{"CPU": 64.0, "GPU": 8.0, GPU_MEMORY_KEY: 32.0, NO_BFLOAT16_KEY: 8.0}] * 8, ["bfloat16"]),
+        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], ["92 GB", 2]),
     ],
 )
 def test_plan_and_sweep_refuse_alike(
@@ -134,7 +137,7 @@ def test_plan_and_sweep_refuse_alike(
     home: Path,
     gpu: str,
     nodes: list[dict[str, float]],
-    reason: str,
+    names: list[object],
 ) -> None:
     """Check that plan and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
@@ -147,7 +150,7 @@ def test_plan_and_sweep_refuse_alike(
     refused = capsys.readouterr().err
     site = Site(home=home, data=home, tracking_uri="")
     plan = make_plan([expand_table("5b", "imagenet")], site.runs, MachineSpeeds(find_machine(gpu, "here")))
-    with pytest.raises(ConfigError, match=reason) as error:
+    with raises_naming(ConfigError, *names) as error:
         sweep.execute_plan(plan, site, pytest.fail)
     assert str(error.value) in refused
 
@@ -160,7 +163,7 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
     assert again == pytest.approx([100.0] * 3)
     assert [run["state"] for run in data["runs"] if run["key"] == finished] == ["done"]
     lines = printed(capsys, "5b", *IMAGENET, "--gpu", "h100")
-    assert lines[1].endswith("on one H100 (measured on 1 run, partly assumed)")
+    assert mentions(lines[1], "H100", 1), "the time, which is based on one measured run"
     other = told(capsys, "5b", *IMAGENET, "--gpu", "a100")
     assert {one["measured_runs"] for one in other["speeds"]} == {0}
     assert {one["tflops"] for one in other["speeds"]} == {find_machine("a100", "here").assumed_tflops}

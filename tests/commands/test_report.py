@@ -14,7 +14,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import UserError
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.paper import compile_pdf
+from harness.reporting.paper import DEBIAN_PACKAGE, compile_pdf
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_version import UNKNOWN_FILES, code_digest
@@ -24,6 +24,7 @@ from harness.tracking.results_file import write_results_file
 from tests.support import copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.messages import mentions, raises_naming
 from tests.support.recorded_runs import RECORDED, export_table_5
 from tests.support.reproduction import Reproduction
 from tests.support.sweeps import declare, finish
@@ -42,21 +43,22 @@ def test_a_read_only_home_without_an_mlflow_database(
     monkeypatch.setattr(os, "access", lambda path, mode: (Path(path), mode) != refused and access(path, mode))
     assert main(["report", "table5b", "--seeds", "1"]) == 0
     (line,) = capsys.readouterr().err.splitlines()
-    rest = f"reporting from {checkout.home / 'runs'}, and `harness mlflow sync` updates MLflow later"
-    assert line == f"harness: MLflow at sqlite:///{checkout.home / 'mlflow.db'} cannot be written; {rest}"
+    assert mentions(line, checkout.home / "mlflow.db", checkout.home / "runs", "harness mlflow sync")
+    assert not (checkout.home / "mlflow.db").exists()
     built = checkout.root / "tables" / "built" / "laptop" / "table5b.details.csv"
     assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
+@pytest.mark.slow
 def test_a_figure_without_results_is_named_and_not_written(
     own_checkout: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["report", "figure7", "--from", str(export_table_5(own_checkout))]) == 0
-    assert capfd.readouterr().out.splitlines()[-1].endswith("figures 7")
+    assert mentions(capfd.readouterr().out.splitlines()[-1], 7)
     assert not list(own_checkout.rglob("figure7.svg"))
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("installation")
 def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
@@ -102,9 +104,10 @@ def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
         assert "byol" in note
         assert "simclr" not in note
     notes = (built / "laptop-from-results" / "table5b.notes.md").read_text()
-    assert "Our numbers come from results.json, written at commit c0ffee." in notes
+    assert mentions(notes, "results.json", "c0ffee")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "profile", "shown"), [("1a", "gpu-day", True), ("1b", "gpu-day", False), ("1a", "cpu-evening", False)]
 )
@@ -135,13 +138,13 @@ def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.Mo
     report = Study(["5b", "4b", "figure5"], source=export_table_5(Path())).report(pdf=True)
     (source,) = report.files
     text = source.read_text(encoding="utf-8")
-    assert "no PDF file was made, because pdflatex is not installed" in str(report)
+    assert mentions(report, "pdflatex")
     assert not earlier.exists()
-    assert "tables 4b" in str(report)
+    assert mentions(report, "4b"), "it is left out"
     assert re.findall(r"\\input\{(.*?)\.tex", text) == ["findings", "tables/table5b"]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("installation")
 def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the paper after Tables 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
@@ -157,7 +160,7 @@ def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> No
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
 def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_columns(tmp_path: Path) -> None:
@@ -197,24 +200,24 @@ def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.Captu
     """Check that an empty home gives one sentence, and no report of empty tables."""
     assert main(["report", "--pdf", "5b", "--profile", "laptop"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert "no run of these tables has finished at the profile laptop" in line
+    assert mentions(line, "harness run 5b --profile laptop")
     assert not list(installation.rglob("paper.tex"))
 
 
 @pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.parametrize(
-    ("preamble", "message"),
+    ("preamble", "names"),
     [
-        ("\\usepackage{absent}\n\\relax", r"LaTeX lacks absent\.sty, which paper/paper\.tex needs; install it"),
-        ("\\mistake", r"paper\.tex:2: Undefined control sequence\); see paper/paper\.log"),
+        ("\\usepackage{absent}\n\\relax", ["absent.sty", "paper/paper.tex", DEBIAN_PACKAGE]),
+        ("\\mistake", ["paper.tex:2: Undefined control sequence", "paper/paper.log"]),
     ],
 )
-def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, message: str) -> None:
+def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, names: list[str]) -> None:
     """Check that the message names the missing package, or the line of the error."""
     source = installation / "paper" / "paper.tex"
     source.parent.mkdir()
     source.write_text(f"\\documentclass{{article}}\n{preamble}\n\\begin{{document}}x\\end{{document}}\n")
-    with pytest.raises(UserError, match=message) as raised:
+    with raises_naming(UserError, *names) as raised:
         compile_pdf(source)
     assert "\n" not in str(raised.value)

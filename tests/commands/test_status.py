@@ -16,6 +16,7 @@ from harness.core.files import write_json
 from harness.execution.progress_file import RunProgress
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import Record
+from tests.support.messages import mentions
 
 
 @pytest.fixture(autouse=True)
@@ -31,9 +32,9 @@ def read_overview(capsys: pytest.CaptureFixture[str]) -> list[str]:
     return [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
 
 
-def test_an_empty_home(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_empty_home(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (line,) = read_overview(capsys)
-    assert line.startswith("nothing has been run in ")
+    assert mentions(line, tmp_path, "harness run")
 
 
 def test_only_running_runs_are_shown_with_their_cell_profile_and_progress(

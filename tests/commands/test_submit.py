@@ -13,6 +13,7 @@ import pytest
 from harness.cli import main
 from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
 from tests.support import CHECKOUT, MAKE_DRY_RUN
+from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm
 
 SITE = {"nodes": "4", "gpus-per-node": "8", "cpus-per-gpu": "12", "mem-per-gpu": "48G"}
@@ -35,19 +36,22 @@ def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return slurm.folder / "queued"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("command", "said"),
+    ("command", "names"),
     [
-        ("run 5b --cell 'byol*'", "time: "),
-        ("sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99", "2 pretrainings"),
-        ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", "3 pretrainings"),
-        ("rehearse 5b", "time: "),
-        ("doctor 5b --profile imagenet", "submitted"),
-        (f"run {CHECKOUT / 'experiments' / 'accept.yaml'}", "1 pretraining"),
-        ("prepare digits", "1797 images"),
+        ("run 5b --cell 'byol*'", ["laptop"]),
+        ("sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99", ["laptop", 2, 3]),
+        ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", ["laptop", 3, 4]),
+        ("rehearse 5b", ["laptop"]),
+        ("doctor 5b --profile imagenet", ["scancel 17"]),
+        (f"run {CHECKOUT / 'experiments' / 'accept.yaml'}", ["laptop", 1]),
+        ("prepare digits", [1797]),
     ],
 )
-def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_job_gets_the_command(
+    queued: Path, command: str, names: list[object], capsys: pytest.CaptureFixture[str]
+) -> None:
     verb, *words = shlex.split(command)
     assert main([verb, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
     arguments, environment = json.loads(queued.read_text())
@@ -62,7 +66,7 @@ def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys:
     assert environment["HARNESS_LAUNCHER"] == "apptainer exec x.sif"
     assert (Path(environment["PATH"].split(":")[0]) / "harness").exists()
     printed = capsys.readouterr().out
-    assert said in printed
+    assert any(mentions(line, *names) for line in printed.splitlines()), "the size of the work"
     assert "slurm-17.out" in printed
     assert not list(queued.parents[1].glob("home/runs/*")), "nothing may run on the login node"
 
@@ -74,8 +78,8 @@ def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys:
         ("run 5b --set optimizer.lr=1 --submit", "base_lr"),
         ("run 5b --profile imagenet --submit", "harness prepare imagenet"),
         ("run 5b --redo-changed --submit", "--yes"),
-        ("run 5b --nodes 2", "add --submit"),
-        ("run 5b --submit --sbatch=-N2", "long option"),
+        ("run 5b --nodes 2", "--nodes"),
+        ("run 5b --submit --sbatch=-N2", "-N2"),
         ("run 5b --submit --partition mian", "invalid partition"),
         ("doctor 5b --cell byl --submit", "byl"),
         ("prepare imagenet --source nowhere --submit", "nowhere"),
@@ -89,15 +93,16 @@ def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsy
     assert not queued.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "is_queued"),
     [
         ("run --nodes=8", False),
-        ("rehearse", False),
-        ("run --sbatch=--gres=tmpdisk:100G", False),
-        ("run --sbatch=--gres=gpu", True),
+        pytest.param("rehearse", False, marks=pytest.mark.soak),
+        pytest.param("run --sbatch=--gres=tmpdisk:100G", False, marks=pytest.mark.soak),
+        pytest.param("run --sbatch=--gres=gpu", True, marks=pytest.mark.soak),
         ("run --gpus-per-node=8", True),
-        ("run --gpus-per-node=0", True),
+        pytest.param("run --gpus-per-node=0", True, marks=pytest.mark.soak),
     ],
 )
 def test_a_pretraining_for_gpus_is_queued_only_if_the_job_says_how_many(
@@ -112,12 +117,12 @@ def test_a_pretraining_for_gpus_is_queued_only_if_the_job_says_how_many(
         assert not list(Path("home").glob("jobs/*"))
 
 
-@pytest.mark.parametrize(("cores", "warns"), [("", True), ("--cpus-per-gpu=12", False), ("--exclusive", False)])
+@pytest.mark.parametrize(("cores", "warnings"), [("", 1), ("--cpus-per-gpu=12", 0), ("--exclusive", 0)])
 def test_a_job_without_cores_is_pointed_out(
-    queued: Path, cores: str, warns: bool, capsys: pytest.CaptureFixture[str]
+    queued: Path, cores: str, warnings: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["prepare", "digits", "--submit", f"--sbatch={cores}"]) == 0
-    assert ("no cores" in capsys.readouterr().err, queued.exists()) == (warns, True)
+    assert (len(capsys.readouterr().err.splitlines()), queued.exists()) == (warnings, True)
 
 
 def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,8 +34,8 @@ from tests.support.checkout import CELLS, checkout_with_golden_home
 from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
-# a time, and the free space
-VARYING = re.compile(r"(?<=the runs took )[\d:]+|[\d.]+ \w?B(?= are free| free,)")
+FREE_BYTES = 987_600_000_000
+VARYING = re.compile(r"\b\d+:\d\d\b|987\.6 GB")  # a duration, and the free space
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 
@@ -72,10 +72,11 @@ def invent_findings(*_: object) -> list[Finding]:
 
 @pytest.fixture
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replace what depends on the machine: its settings, its GPUs, the doctor's findings, and the trainings."""
+    """Replace what depends on the machine: its settings, GPUs and disk, the doctor's findings, and the trainings."""
     for name in (*SITE_VARIABLES.values(), PRECISION_VARIABLE, "HARNESS_SITE", "PROFILE", "FORCE_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=FREE_BYTES))
     monkeypatch.setattr(sys, "stdin", io.StringIO())
     monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=invent_results))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_findings)
@@ -110,6 +111,7 @@ def transcribe(command: str, folder: Path) -> str:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("only_public_datasets")
 @pytest.mark.parametrize("verb", VERBS)
 def test_what_a_verb_prints(verb: str, working_folder: Path) -> None:

@@ -39,12 +39,13 @@ from tests.support.foreign_encoders import (
     write_transformers_folder,
 )
 from tests.support.gpu import GPU, forbid_host_waits
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.runs.task_checks import bitwise_equal
 from tests.support.sweeps import declare, finish
 
 SHORT = ("schedule.epochs=1", "schedule.warmup_epochs=0", "schedule.update_batch=256", "schedule.statistics_batch=256")
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_mlflow")
 
 
 def sweep_command(*settings: str) -> list[str]:
@@ -84,7 +85,7 @@ def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(di
             assert bitwise_equal(dict(task.state.method.get_submodule(name).state_dict()), tensors)
     assert bitwise_equal(dict(load_encoder(read_site().runs, before.encoder_key).state_dict()), tensors)
     assert before.evaluation_config == after.evaluation_config
-    assert expansion.row_names[before.cell] == "Before: start.pth"
+    assert mentions(expansion.row_names[before.cell], "start.pth")
 
 
 @pytest.mark.slow
@@ -108,8 +109,12 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset) -> None:
 @pytest.mark.parametrize(
     ("options", "before"),
     [
-        (("--grid", "model.weights=one.pth,two.pth"), ["Before: one.pth", "Before: two.pth"]),
-        (("--set", "model.weights=one.pth", "--grid", "optimizer.base_lr=0.1,0.2"), ["Before: one.pth"]),
+        (("--grid", "model.weights=one.pth,two.pth"), ["one.pth", "two.pth"]),
+        pytest.param(
+            ("--set", "model.weights=one.pth", "--grid", "optimizer.base_lr=0.1,0.2"),
+            ["one.pth"],
+            marks=pytest.mark.soak,
+        ),
     ],
 )
 def test_given_weights_show_their_test_result_beside_the_best_row(
@@ -120,7 +125,7 @@ def test_given_weights_show_their_test_result_beside_the_best_row(
     save_resnet("two.pth")
     expansion = expand(*SHORT, options=options)
     worse, best, *given = expansion.cells
-    assert [expansion.row_names[cell] for cell in given] == before
+    assert all(mentions(expansion.row_names[cell], file) for cell, file in zip(given, before, strict=True))
     starts = {run_key(one.pretraining.model.weights) for one in expansion.replicates if one.pretraining}
     assert {one.encoder_key for one in expansion.replicates if one.cell in given} == starts
     finish(write, "mine", {best: 60.0, **dict.fromkeys(given, 70.0)})
@@ -170,7 +175,9 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
     write_python_encoder(Path("one.py"))
     write_python_encoder(Path("two.py"), PYTHON_ENCODER.replace("12", "16"))
     expansion = expand(options=("--grid", "model.encoder=one.py,two.py"))
-    assert [expansion.row_names[cell] for cell in expansion.cells] == ["encoder one", "encoder two"]
+    first, second = (expansion.row_names[cell] for cell in expansion.cells)
+    assert mentions(first, "one")
+    assert mentions(second, "two")
 
 
 @pytest.mark.slow
@@ -199,7 +206,7 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("patch", "notes"), [(8, 0), (16, 1)])
+@pytest.mark.parametrize(("patch", "notes"), [pytest.param(8, 0, marks=pytest.mark.soak), (16, 1)])
 def test_a_run_says_if_an_image_is_a_single_patch(data: Path, patch: int, notes: int) -> None:
     spec = pretraining(*(setting.replace("patch_size=4", f"patch_size={patch}") for setting in TINY_VIT))
     runs = read_site().runs
@@ -232,39 +239,40 @@ def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Datase
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("settings", "message"),
+    ("settings", "names"),
     [
-        (
-            ("model.weights=start.pth", "model.encoder=resnet50"),
-            "resnet50 does not fit start, whose encoder is resnet_t",
-        ),
-        (("model.weights=start.pth", "model.width=2"), "model.width: 2 does not fit"),
-        (("model.weights=start.pth", "model.residual_scale=0"), "applies only to our ResNets with random weights"),
-        (("model.weights=nothing.pth",), "there is no file and no encoder 'nothing.pth'"),
-        (("model.weights=vit", "model.arguments.depth=3"), "model.weights do not fit the network"),
-        (("model.arguments.depth=3",), "only the models that timm builds take arguments"),
-        (("model.encoder=timm/vit_tiny_patch16_225",), "did you mean 'vit_tiny_patch16_224'"),
-        (("model.encoder=vit_tiny_patch16_224",), "did you mean 'timm/vit_tiny_patch16_224'"),
-        ((*TINY_VIT, "model.arguments.depht=1"), "depht"),
-        ((*TINY_VIT, "model.arguments.pretrained=true"), "would read another file"),
-        ((*TINY_VIT, "model.arguments.global_pool=''"), "not 12 features for each"),
+        (("model.weights=start.pth", "model.encoder=resnet50"), ["model.encoder", "resnet50", "resnet_tiny"]),
+        (("model.weights=start.pth", "model.width=2"), ["model.width", 2, "start", 1]),
+        (("model.weights=start.pth", "model.residual_scale=0"), ["model.residual_scale", 1.0]),
+        (("model.weights=nothing.pth",), ["nothing.pth"]),
+        (("model.weights=vit", "model.arguments.depth=3"), ["model.weights", "model.arguments", "blocks.2"]),
+        (("model.arguments.depth=3",), ["model.arguments.depth", "timm"]),
+        (("model.encoder=timm/vit_tiny_patch16_225",), ["vit_tiny_patch16_225", "vit_tiny_patch16_224"]),
+        (("model.encoder=vit_tiny_patch16_224",), ["timm/vit_tiny_patch16_224"]),
+        ((*TINY_VIT, "model.arguments.depht=1"), ["depht"]),
+        ((*TINY_VIT, "model.arguments.pretrained=true"), ["model_args", "pretrained"]),
+        ((*TINY_VIT, "model.arguments.global_pool=''"), ["model.arguments", 12]),
     ],
 )
 def test_a_wrong_backbone_is_refused_before_anything_trains(
-    settings: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
+    settings: tuple[str, ...], names: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a plan ends with one sentence."""
     save_resnet("start.pth")
     if "model.weights=vit" in settings:
         write_timm_folder(Path("vit"), "vit")
     assert main(["plan", *sweep_command(*settings)[1:]]) == 2
-    assert message in capsys.readouterr().err.splitlines()[-1]
+    assert mentions(capsys.readouterr().err.splitlines()[-1], *names)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "family"),
-    [(write_timm_folder, "vit"), (write_timm_folder, "convnext"), (write_transformers_folder, "dinov2")],
+    [
+        (write_timm_folder, "vit"),
+        pytest.param(write_timm_folder, "convnext", marks=pytest.mark.soak),
+        pytest.param(write_transformers_folder, "dinov2", marks=pytest.mark.soak),
+    ],
 )
 @pytest.mark.gpu
 def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], object], family: str) -> None:

@@ -17,12 +17,12 @@ from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import METHOD_CHECKS_FOLDER
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, GLOBAL_QUEUE, write_module_method
 from tests.support.sweeps import declare
 
 SWEEP = "sweep byol_r50_300ep --method mine.py"
 LARGE = "--set schedule.statistics_batch=4096 --set schedule.update_batch=4096 --set model.projector=[64,1024]"
-CHECKING = "checking mine.py with a few updates on noise\n"
 WHITENING = """import torch
 from lightly.loss.wmse_loss import WMSELoss
 from harness.methods import EncoderWithProjector, Method, method
@@ -48,14 +48,22 @@ def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.rehearsal.ensure_datasets", lambda *_: pytest.fail("it went on"))
 
 
-@pytest.mark.parametrize("command", [f"{SWEEP} --seeds 3", "run 16 --method mine.py", "rehearse 1a --method mine.py"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        f"{SWEEP} --seeds 3",
+        pytest.param("run 16 --method mine.py", marks=pytest.mark.soak),
+        "rehearse 1a --method mine.py",
+    ],
+)
 def test_a_global_queue_is_refused_in_one_sentence(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that all cells and seeds together get one refusal, and that no sweep is left behind."""
     Path("mine.py").write_text(GLOBAL_QUEUE)
     assert main(command.split()) == 2
     said = capsys.readouterr()
-    assert said.out.endswith(CHECKING)
-    assert (said.err.count("\n"), "no checkpoint holds the global `QUEUE`" in said.err) == (1, True)
+    assert mentions(said.out.splitlines()[-1], "mine.py"), "the check is announced"
+    (line,) = said.err.splitlines()
+    assert mentions(line, "QUEUE")
     assert not saved_names()
 
 
@@ -63,7 +71,7 @@ def test_a_mistake_is_located_in_the_users_file(capsys: pytest.CaptureFixture[st
     """Check that the error names the file that the user edits, and not a copy."""
     write_module_method(Path(), loss="z = zz")
     assert main(SWEEP.split()) == 2
-    assert " mine.py: line 15 (z = zz): NameError" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, " mine.py", 15, "z = zz", "NameError")
 
 
 @pytest.mark.slow
@@ -73,12 +81,12 @@ def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
     generator = torch.get_rng_state()
     for _ in range(2):
         assert main([*SWEEP.split(), "--grid", "model.width=1,2"]) == 0
-    assert capsys.readouterr().out.count(CHECKING) == 1
+    assert capsys.readouterr().out.count("mine.py") == 1, "each check is announced"
     assert torch.equal(torch.get_rng_state(), generator)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("options", "verdicts"), [("", 1), (LARGE, 0)])
+@pytest.mark.parametrize(("options", "verdicts"), [("", 1), pytest.param(LARGE, 0, marks=pytest.mark.soak)])
 def test_the_whitening_loss_of_lightly_is_not_refused(
     options: str, verdicts: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -92,7 +100,7 @@ def test_the_whitening_loss_of_lightly_is_not_refused(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("gather", "code"), [("self.gather", 0), ("", 2)])
+@pytest.mark.parametrize(("gather", "code"), [pytest.param("self.gather", 0, marks=pytest.mark.soak), ("", 2)])
 def test_a_whitening_loss_must_gather_on_two_workers(gather: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
     pytest.importorskip("lightly.loss")
@@ -110,7 +118,9 @@ def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.Monk
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("layer", "sizes"), [("nn.Identity()", {64}), ("nn.Linear(96, 96)", {64, 96})])
+@pytest.mark.parametrize(
+    ("layer", "sizes"), [pytest.param("nn.Identity()", {64}, marks=pytest.mark.soak), ("nn.Linear(96, 96)", {64, 96})]
+)
 def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the method check stays short, and that a network for a single size is checked at that size."""
     source = PYTHON_ENCODER.replace("Sequential(", f"Sequential({layer}, ").replace("= 32", "= 96")
@@ -128,12 +138,10 @@ def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]
     """Check that the sentence names the model as it was typed, and the setting of the small crops."""
     settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]
     assert main(["sweep", "byol_r50_300ep", "--method", str(EXAMPLE_METHODS["dino"]), *settings]) == 2
-    said = capsys.readouterr().err
-    assert "the encoder timm/convnext_atto cannot be computed for images of 12 px" in said
-    assert "data.views.further.NAME.size" in said
+    assert mentions(capsys.readouterr().err, "timm/convnext_atto", 12, "data.views.further.NAME.size")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_rehearsal_finds_the_given_weights() -> None:
     """Check that the method check, which builds the encoder as a run does, finds the import in the rehearsal's home."""
     write_python_encoder(Path("net.py"))

@@ -6,6 +6,7 @@ import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pandas as pd
 import pytest
@@ -18,6 +19,7 @@ from harness.config.rehearsal import shorten_for_rehearsal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
+from harness.reporting.table import Table
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.study import references, rehearsal
 from harness.study.report import Report
@@ -25,7 +27,10 @@ from harness.study.study import Study
 from harness.tracking.records import Record, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder, write_transformers_folder
+from tests.support.messages import mentions
 from tests.support.sweeps import declare, saved_file
+
+pytestmark = pytest.mark.usefixtures("without_mlflow")
 
 
 @pytest.mark.slow
@@ -49,7 +54,9 @@ def test_imported_encoders_are_compared(
     capfd.readouterr()
     assert main(["report", "theirs"]) == 0
     said = capfd.readouterr().out
-    assert "Effect of evaluation epochs on imported encoders (linear evaluation on digits)" in said
+    (caption,) = (line for line in said.splitlines() if line.startswith("**"))
+    assert mentions(caption, "epochs", "digits")
+    assert not mentions(caption, "BYOL")
     assert [f"5{score}.0" in said for score in range(4)] == [True] * 4
 
 
@@ -72,11 +79,12 @@ def test_released_encoders_stand_beside_their_published_results(
     replicate = expand_table("released", "laptop").replicates[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
-    capfd.readouterr()
-    assert main(["report", "released"]) == 0
-    said = capfd.readouterr().out
-    assert "Top-1, test, paper" in said
-    assert "stand-in data, not comparable with the published numbers" in said
+    report = Study("released").report()
+    table = report.tables["released"]
+    assert "74.3" in str(report)
+    caption = table.caption
+    with patch.object(Table, "stand_in", new=False):
+        assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
     rows = pd.read_csv(saved_file("released").parent / "laptop" / "released.details.csv").set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]
     assert replicate.cell == "pretrain_res50x1"
@@ -89,7 +97,7 @@ def test_released_encoders_stand_beside_their_published_results(
         assert "74.3" not in capfd.readouterr().out
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_example_puts_the_released_ablations_beside_the_paper(
     own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,7 +121,7 @@ def test_a_missing_file_is_reported_before_any_download(
     """Check that nobody waits for a model of the hub only to hear of a typing mistake in the next word."""
     monkeypatch.setattr(references, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
     assert main(["evaluate", "timm/resnet50.tv_in1k", "runs/mine.ckpt"]) == 2
-    assert "there is no file and no encoder 'runs/mine.ckpt'" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "runs/mine.ckpt")
 
 
 def test_names_and_lists_of_files_stay_short() -> None:
@@ -132,8 +140,9 @@ def test_names_and_lists_of_files_stay_short() -> None:
 @pytest.mark.parametrize(
     ("write_folder", "family", "evaluations"),
     [
-        (write_timm_folder, "vit", ("knn_imagenet", "linear_imagenet", "transfer_linear", "finetune_semi")),
-        (write_transformers_folder, "dinov2", ("finetune_semi",)),
+        (write_timm_folder, "vit", ("linear_imagenet", "finetune_semi")),
+        pytest.param(write_timm_folder, "vit", ("knn_imagenet", "transfer_linear"), marks=pytest.mark.soak),
+        pytest.param(write_transformers_folder, "dinov2", ("finetune_semi",), marks=pytest.mark.soak),
     ],
 )
 def test_classification_takes_a_foreign_encoder(

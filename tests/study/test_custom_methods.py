@@ -12,12 +12,15 @@ import pytest
 from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
+from harness.config.labels import UNTRAINED_TITLE
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder, read_spec, write_spec
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
+from tests.support.tiers import soak_except
 
 SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
 
@@ -66,25 +69,25 @@ def test_a_sweep_file_names_its_method_relative_to_itself(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("options", "problem"),
+    ("options", "names"),
     [
-        (["--set", "objective.target=ema"], "--set: objective.target: follows from mine.py, and cannot be set here"),
-        (["--grid", "objective.settings.weigth=1"], "--grid: objective.settings.weigth: unknown key 'weigth'; did you"),
-        (["--grid", "objective.settings.weight=a"], "--grid: objective.settings.weight: must be a number, not the"),
-        (["--grid", "objective.settings.weight=1,-1"], "--grid: objective.settings.weight: must be at least 0"),
-        (["--method", "boyl"], "--method: there is no method boyl"),
-        (["--method", "other/mine.py"], "--method: cell id 'mine' is already used"),
-        (["--method", "none.py"], "none.py: cannot be read (No such file or directory)"),
+        (["--set", "objective.target=ema"], ["--set", "objective.target", "mine.py"]),
+        (["--grid", "objective.settings.weigth=1"], ["--grid", "objective.settings.weigth", "weight"]),
+        (["--grid", "objective.settings.weight=a"], ["--grid", "objective.settings.weight", "'a'"]),
+        (["--grid", "objective.settings.weight=1,-1"], ["--grid", "objective.settings.weight", 0]),
+        (["--method", "boyl"], ["--method", "boyl"]),
+        (["--method", "other/mine.py"], ["--method", "'mine'"]),
+        (["--method", "none.py"], ["none.py", "No such file or directory"]),
     ],
 )
 def test_a_wrong_method_or_setting_gives_one_sentence(
-    options: list[str], problem: str, capsys: pytest.CaptureFixture[str]
+    options: list[str], names: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     Path("other").mkdir()
     shutil.copy(EXAMPLE_METHODS["vicreg"], "other/mine.py")
     assert main(["plan", *SWEEP[1:], *options]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith(f"harness: {problem}")
+    assert mentions(line, *names)
 
 
 @pytest.mark.slow
@@ -119,10 +122,11 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert main(["report", "all"]) == 0
     lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
-    assert [rows[0], *rows[2:]] == ["Method", "mine", "BYOL", "VICReg", "Untrained encoder"]
+    assert rows[2:] == ["mine", "BYOL", "VICReg", UNTRAINED_TITLE]
 
 
-@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+@pytest.mark.slow
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 def test_the_sweep_of_the_examples(profile: str) -> None:
     """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
     declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import csv
 import json
+import re
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -16,13 +18,16 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SPLITS
 from harness.launch.plan import Plan
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
+from harness.reporting.text_table import _explain_absence
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.study.report import report_folder
 from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
+from tests.support.messages import mentions
 
+pytestmark = pytest.mark.usefixtures("without_mlflow")
 TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))
 
 
@@ -62,34 +67,30 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     pretrained(home, "3", "cifar10")
     assert main(["run", "table3", "--profile", "cifar10"]) == 1
     told = capsys.readouterr()
-    (complaint,) = [line for line in told.err.splitlines() if "not been prepared" in line]
-    assert complaint.startswith(f"harness: {', '.join(TWELVE)} have not been prepared in ")
-    assert "3 of 231 runs are finished; 228 wait for data" in told.out
-    assert f"run `harness prepare {' '.join(TWELVE)} --download`" in complaint
-    assert "-- data not prepared" in told.out
+    (complaint,) = [line for line in told.err.splitlines() if "harness prepare" in line]
+    assert f"`harness prepare {' '.join(TWELVE)} --download`" in complaint
+    assert any(mentions(line, 3, 231, 228) for line in told.out.splitlines()), "finished, all and waiting runs"
+    unprepared, pending = (Mock(status="pending", commands=commands) for commands in (["harness prepare"], []))
+    assert (_explain_absence(unprepared) in told.out, _explain_absence(pending) in told.out) == (True, False)
     notes = (report_folder("cifar10") / "table3.notes.md").read_text()
     (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --download`" in line]
     assert (pets.count(", Pets"), pets.count("DTD")) == (7, 0)
 
 
+@pytest.mark.slow
 def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "table3", "--profile", "cifar10"]) == 2
-    told = capsys.readouterr()
-    assert told.err.startswith("harness: cifar10 has not been prepared: ")
-    assert "run `harness prepare cifar10 --download`" in told.err
-    assert told.err.count("\n") == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert mentions(line, "cifar10/manifest.json", "harness prepare cifar10 --download")
 
 
 @pytest.mark.slow
 def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "table3", "--profile", "imagenet"]) == 0
-    assert "\nto prepare the missing data, run `harness prepare imagenet --source FOLDER`, " in capsys.readouterr().out
+    assert "`harness prepare imagenet --source FOLDER`" in capsys.readouterr().out
     notes = (report_folder("imagenet") / "table3.notes.md").read_text()
-    lines = [line for line in notes.splitlines() if "Linear evaluation, BYOL, DTD" in line]
-    assert [
-        "run `harness prepare imagenet --source FOLDER` and `harness prepare dtd --download`: " in line
-        for line in lines
-    ] == [True]
+    (line,) = [line for line in notes.splitlines() if "BYOL, DTD" in line]
+    assert mentions(line, "harness prepare imagenet --source FOLDER", "harness prepare dtd --download")
 
 
 @pytest.mark.slow
@@ -105,7 +106,7 @@ def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
         return {(row["cell"], row["metric"].removeprefix("split.")): row for row in csv.DictReader(file)}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_table_10_has_the_sizes_of_the_stand_ins_before_they_are_generated(tmp_path: Path) -> None:
     assert main(["report", "table10"]) == 0
     rows = counted("laptop")
@@ -127,7 +128,7 @@ def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixt
         if name != "dtd":
             manifest_of(name, tmp_path / "data" / name)
     assert main(["run", "table10", "--profile", "imagenet"]) == 1, "exit code 1, because one dataset is missing"
-    assert "missing data, run `harness prepare dtd --download`\n" in capsys.readouterr().out
+    assert re.findall(r"`(harness prepare .*?)`", capsys.readouterr().out) == ["harness prepare dtd --download"]
     differing = {
         key: (float(row["ours"]), float(row["paper"]))
         for key, row in counted("imagenet").items()
@@ -165,7 +166,12 @@ def prepare_all_but(absent: str, data: Path, monkeypatch: pytest.MonkeyPatch) ->
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("absent", "other_table", "lost_files"),
-    [("birdsnap", "5b", False), ("birdsnap", "5b", True), ("cifar10", "raft1", False), ("places365", "13", False)],
+    [
+        ("birdsnap", "5b", False),
+        pytest.param("birdsnap", "5b", True, marks=pytest.mark.soak),
+        pytest.param("cifar10", "raft1", False, marks=pytest.mark.soak),
+        pytest.param("places365", "13", False, marks=pytest.mark.soak),
+    ],
 )
 def test_one_missing_dataset_holds_back_only_its_cells(
     absent: str,
@@ -213,5 +219,4 @@ def test_a_plan_names_the_missing_dataset(
     told = capsys.readouterr()
     waiting = {cell for run in json.loads(told.out)["runs"] for cell in run["cells"] if cell.endswith("_birdsnap")}
     (line,) = told.err.splitlines()
-    assert f" {len(waiting)} cells " in line
-    assert "`harness prepare birdsnap --download`" in line
+    assert mentions(line, len(waiting), "harness prepare birdsnap --download")

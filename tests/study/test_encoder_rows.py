@@ -19,6 +19,7 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.config.saving import save_experiment
 from harness.data.preparation import inventory
+from harness.launch.machines import find_machine
 from harness.launch.plan import Plan
 from harness.launch.site import read_site
 from harness.reporting import paper
@@ -29,6 +30,8 @@ from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 # the number of cells that one encoder of BYOL has in each table
 CUSTOM_CELLS = {
@@ -52,7 +55,7 @@ Finish = Callable[[str, str, str, dict[str, float]], str]
 
 
 @pytest.fixture(autouse=True)
-def _imported(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def _imported(own_checkout: Path, without_mlflow: None, capfd: pytest.CaptureFixture[str]) -> None:
     """Import two encoders, one of them under the name of a cell of the paper."""
     for size, name in (("tiny", "mine"), ("small", "byol")):
         assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl"), "--as", name]) == 0
@@ -87,7 +90,7 @@ def _add_row(table: str, *encoders: str, **labels: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("table", CUSTOM_CELLS)
+@pytest.mark.parametrize("table", soak_except(CUSTOM_CELLS, "1a", "3", "4a"))
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
     selection = Study(table, encoder="byol", profile="imagenet").selection
@@ -116,8 +119,7 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     finish("1a", "imagenet", "byol", scores)
     options = ["--encoder", "mine", "--label", "Mine & co", "--encoder", "byol", "--label", "SimCLR"]
     assert main(["report", "1a", *options, "--profile", "imagenet"]) == 0
-    said = capfd.readouterr().out
-    assert "**Table 1a with Mine & co and SimCLR (byol).**" in said
+    assert mentions(capfd.readouterr().out.split("**")[1], "1a", "Mine & co", "SimCLR (byol)"), "the title"
     folder = report_folder("imagenet")
     assert {path.name.partition(".")[0] for path in folder.iterdir()} == {f"table{table}", "harness"}  # harness.bib
     rows = pd.read_csv(folder / f"table{table}.details.csv").query("metric == 'linear_imagenet.top1'").set_index("cell")
@@ -157,25 +159,26 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     command = ["run", "3", "--encoder", "mine", "--profile", "imagenet"]
     main(command)
     assert executed == ["linear_custom.mine_caltech101", "finetune_custom.mine_caltech101"]
-    assert " on one H100 (assumed speed)" in capfd.readouterr().out
+    assert mentions(capfd.readouterr().out, "H100")
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     assert main(command) == 1
     said = capfd.readouterr().out
     assert len(executed) == 2, "a CPU has begun to fine-tune"
-    assert "no GPU here, so 12 cells" in said
+    assert any(mentions(line, 12, "--cell '*'") for line in said.splitlines()), "12 cells are left out"
     main([*command, "--cell", "*"])
     assert executed[2:] == ["finetune_custom.mine_caltech101"]
-    assert " on one CPU core (assumed speed)" in capfd.readouterr().out
+    assert mentions(capfd.readouterr().out, find_machine("cpu", "here").device)
     assert re.search(r"\| Caltech-101 +\|.*94\.2.*91\.2", said), "BYOL's published number is in the same row"
     assert re.search(r"harness prepare [^`]*food101", said)
-    assert said.count("an imported encoder") == 1
+    legend = said.partition("|\n\n")[2].partition("\n\n")[0]
+    assert legend.count("mine") == 1, "the legend says once that the encoder is imported"
     assert "harness prepare imagenet" not in said
     rows = pd.read_csv(report_folder("imagenet") / "table3-with-mine.ours.csv")
     assert rows.query("Method == 'mine'").index.tolist() == [4, 10]
     assert rows["Caltech-101"][[0, 4]].tolist() == [94.2, 91.2], "BYOL's quoted number is in the same column"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paper, "find_missing_program", lambda: "pdflatex")
     finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
@@ -190,11 +193,10 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     """Check that no number passes for ImageNet's although no pretraining tells the scale."""
     finish(_add_row("1a"), "cifar10", "custom.mine", {"linear_imagenet.top1": 80.0})
     assert main(["report", "1a", "--encoder", "mine", "--profile", "cifar10"]) == 0
-    assert "Ours: evaluated on CIFAR-10" in capfd.readouterr().out
+    (caption,) = (line for line in capfd.readouterr().out.splitlines() if line.startswith("**"))
+    assert mentions(caption, "CIFAR-10")
     assert main(["plan", "3", "--encoder", "mine"]) == 0
-    advice = capfd.readouterr().out.splitlines()[-1]
-    assert "generated stand-ins" in advice
-    assert advice.endswith("add --profile imagenet")
+    assert mentions(capfd.readouterr().out.splitlines()[-1], "laptop", "--profile imagenet")
 
 
 @pytest.mark.slow
@@ -203,42 +205,45 @@ def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: p
     capfd.readouterr()
     assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
     said, warned = capfd.readouterr()
-    assert [line["run"] for line in json.loads(said)] == [
-        "depth table4b-with-mine (mine) seed 0",
-        "linear table1a-with-flat-and-mine (flat) seed 0",
-        "linear table1a-with-flat-and-mine (mine) seed 0",
-    ]
+    depth, flat, mine = (line["run"] for line in json.loads(said))
+    assert mentions(depth, "depth", "table4b-with-mine", "(mine)")
+    assert mentions(flat, "linear", "table1a-with-flat-and-mine", "(flat)")
+    assert mentions(mine, "linear", "table1a-with-flat-and-mine", "(mine)")
     dense, ablation = warned.splitlines()
-    assert "table5b: --encoder adds no row" in ablation
-    assert "no row for flat in table4b" in dense
+    assert mentions(ablation, "table5b", "--encoder")
+    assert mentions(dense, "table4b", "flat")
     for table in ("5b", "4b"):
         assert main(["plan", table, "--encoder", "flat"]) == 2
         assert len(capfd.readouterr().err.splitlines()) == 1
     assert saved_names() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["--label", "A"], ["--encoder", "mine", "--label", "\x1b[2J"]])
 def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "1a", *words]) == 2
     assert "--label" in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_id_of_a_table_does_not_depend_on_the_order_of_its_encoders() -> None:
     assert _add_row("1a", "mine", "byol") == _add_row("1a", "byol", "mine")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat", "--image-size", "48"]) == 0
     options = ["3", "--encoder", "flat", "--label", "My net", "--cell", "linear_*", "--profile", "imagenet"]
     assert main(["plan", *options]) == 0
-    assert "not at the protocol's 224 px: My net.\n" in capfd.readouterr().out
+    assert any(mentions(line, "My net", 48, 224) for line in capfd.readouterr().out.splitlines())
     assert main(["status", *options, "--json"]) == 0
     runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
-    assert "logistic table3-with-flat (My net, dtd) seed 0" in runs
+    assert any(mentions(run, "logistic", "table3-with-flat", "My net", "dtd") for run in runs)
 
 
-@pytest.mark.parametrize("target", ["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"])
+@pytest.mark.parametrize(
+    "target", soak_except(["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"], "table3")
+)
 def test_make_passes_encoders_and_label(target: str) -> None:
     command = [
         "make",

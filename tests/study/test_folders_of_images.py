@@ -28,6 +28,7 @@ from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.sweeps import declare
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "photos")
@@ -77,7 +78,7 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
     assert harness.load_encoder("mine")(torch.randn(2, 3, 16, 16)).shape == (2, 64)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_given_weights_are_evaluated_before_and_after() -> None:
     settings = SMALL | {"model.weights": CHECKPOINT, "optimizer.base_lr": 0.2}
     assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 0
@@ -126,7 +127,8 @@ def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pyte
     (site.data / labelled / "train.beton").unlink()
     alone = execute_run(key, replace(context, runs=str(lacking.path)))
     assert (alone.state, alone.output, alone.results) == ("done", record.output, record.results)
-    assert [note.partition(":")[0] for note in alone.notes] == ["the training goes on without kNN accuracy on garden"]
+    (note,) = alone.notes
+    assert mentions(note, "garden", "train.beton")
 
 
 def test_no_profile_shrinks_the_example() -> None:
@@ -152,7 +154,7 @@ def test_given_weights_are_calibrated_unless_a_setting_or_a_recipe_says_otherwis
 def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -> None:
     tested = sum(by_hash(name) == "test" for name in FILES)
     apart = harness.experiment(EXAMPLE, data="photos", evaluate_on="garden", set=TINY)
-    assert f"{tested} test images of garden are also in photos" in capsys.readouterr().err
+    assert any(mentions(line, tested, "garden", "photos") for line in capsys.readouterr().err.splitlines())
     assert find_pretraining(apart).images == len(FILES)
     evaluations = {one.cell: one.evaluation.data.dataset for one in expand_experiment(apart, "laptop").replicates}
     assert evaluations == {"byol_r18": "garden", "untrained": "garden"}
@@ -168,22 +170,22 @@ def test_a_namesake_in_the_working_folder_is_not_trained_on() -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "names"),
     [
-        ("sweep byol_r50_300ep --data bare --evaluate none", "bare has 60 images to train on, fewer than a batch"),
-        ("run byol_r50_300ep --data ./fotos", "there is no folder and no dataset ./fotos"),
-        ("run byol_r50_300ep --data garden --evaluate-on photos", "photos: these images have no labels"),
-        ("sweep byol_r50_300ep --data bare", "bare has no labels to evaluate on; name a dataset with labels by"),
-        ("sweep byol_r50_300ep --evaluate none --evaluate-on digits", "none leaves no score"),
+        ("sweep byol_r50_300ep --data bare --evaluate none", ["bare", 60, "schedule.update_batch"]),
+        ("run byol_r50_300ep --data ./fotos", ["./fotos", "harness prepare"]),
+        ("run byol_r50_300ep --data garden --evaluate-on photos", ["photos", "--evaluate-on"]),
+        ("sweep byol_r50_300ep --data bare", ["bare", "evaluate.data.dataset", "--evaluate-on"]),
+        ("sweep byol_r50_300ep --evaluate none --evaluate-on digits", ["--evaluate", "none"]),
     ],
 )
 def test_unusable_images_give_one_sentence_and_save_nothing(
-    arguments: str, words: str, capsys: pytest.CaptureFixture[str]
+    arguments: str, names: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["prepare", "bare", "--imagefolder", "garden", "--no-labels"]) == 0
     assert main(arguments.split()) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert words in line
+    assert mentions(line, *names)
     assert saved_names() == []
 
 
@@ -200,7 +202,7 @@ def test_a_sweep_on_images_without_labels() -> None:
     assert alone.keys == (other.encoder_key,)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_report_is_not_named_after_a_profile() -> None:
     declare(make_command("run", "--data photos --evaluate none"))
     for profile in ("laptop", "imagenet"):

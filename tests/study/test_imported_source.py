@@ -13,7 +13,7 @@ import torch
 
 from harness.config.expand import expand_table
 from harness.core.custom_code import hash_code
-from harness.core.errors import ConfigError
+from harness.core.errors import ConfigError, MethodRefusedError
 from harness.evaluation.logistic.spec import RegularisationRange
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
@@ -30,6 +30,7 @@ from harness.tracking.records import FEATURES_FOLDER, RunsFolder, write_spec
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
 from harness.training.loop import Stopped
+from tests.support.messages import raises_naming
 from tests.support.runs.custom_methods import GLOBAL_QUEUE, custom_method_spec
 from tests.support.runs.logistic_evaluations import logistic_spec
 from tests.support.sweeps import declare
@@ -128,31 +129,34 @@ def test_saved_and_exported_experiments_keep_their_keys(module: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "line",
-    ["mylab = __import__('mylab')", "import sys; sys.path.append('editable/mylab/deep')\ndef f(): import values"],
+    ("line", "module"),
+    [
+        ("mylab = __import__('mylab')", "mylab"),
+        ("import sys; sys.path.append('editable/mylab/deep')\ndef f(): import values", "values"),
+    ],
 )
-def test_source_that_cannot_be_found_by_reading_is_refused(line: str) -> None:
+def test_source_that_cannot_be_found_by_reading_is_refused(line: str, module: str) -> None:
     NET.write_text(ENCODER.replace("import mylab", line))
-    with pytest.raises(ConfigError, match=r"uses source of \w+ that was not copied"):
+    with raises_naming(ConfigError, "net.py", module, "--editable"):
         resolve_encoder(str(NET), "laptop")
 
 
 def test_a_compiled_module_is_refused() -> None:
     VALUES.rename(VALUES.with_suffix(".so"))
-    with pytest.raises(ConfigError, match=r"values\.so is compiled"):
+    with raises_naming(ConfigError, "values.so", "--editable"):
         custom_method_spec(MINE)
 
 
 def test_an_error_names_the_module() -> None:
     VALUES.write_text("\n1 / 0\n")
-    with pytest.raises(ConfigError, match=r"mine.py: line 4 .*, mylab/deep/values.py:2: ZeroDivisionError"):
+    with raises_naming(ConfigError, "mine.py", 4, "mylab/deep/values.py:2", "ZeroDivisionError"):
         check_method(custom_method_spec(MINE), MINE, read_site().runs, pytest.fail)
 
 
 def test_state_in_a_module_is_named() -> None:
     MINE.write_text(GLOBAL_QUEUE.replace("QUEUE = []", "import utils").replace("QUEUE", "utils.QUEUE"))
     Path("own/utils.py").write_text("QUEUE = []\n")
-    with pytest.raises(ConfigError, match=r"no checkpoint holds the global `QUEUE` of utils\.py"):
+    with raises_naming(MethodRefusedError, "QUEUE", "utils.py"):
         check_method(custom_method_spec(MINE), MINE, read_site().runs, pytest.fail)
 
 

@@ -6,6 +6,7 @@ import errno
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -22,13 +23,17 @@ from harness.tracking.attempts import Attempt
 from harness.tracking.code_version import SHARED_FILES, hash_files
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results_file import ResultsFile
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 ASKED = ["1a", "--cell", "byol", "--profile", "imagenet"]
 TABLE = Path("tables/built/imagenet/table1a.md")
 
 
 @pytest.fixture(autouse=True)
-def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+def _instant_runs(
+    own_checkout: Path, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, without_mlflow: None
+) -> None:
     """Let runs finish at once."""
 
     def execute(plan: Plan, *_: object) -> SimpleNamespace:
@@ -37,14 +42,17 @@ def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch:
         return SimpleNamespace(statuses={}, errors={})
 
     monkeypatch.chdir(own_checkout)
+    monkeypatch.setattr("harness.core.lease.HEARTBEAT_SECONDS", 0.05)  # commands wait for a running run's heartbeat
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout))
     monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, *_: plan)
     monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
 
 
-@pytest.fixture(params=["precision float16, now bfloat16", "optimizer.base_lr 0.25, now 0.2"])
-def difference(request: pytest.FixtureRequest) -> str:
-    """Make results with a variable or a recipe that is then gone, and return what a report should say of them."""
+@pytest.fixture(
+    params=[["precision", "float16", "bfloat16"], ["optimizer.base_lr", "0.25", "0.2"]], ids=["variable", "recipe"]
+)
+def difference(request: pytest.FixtureRequest) -> list[str]:
+    """Make results with a variable or a recipe that is then gone, and return the setting and its two values."""
     recipe = Path("experiments/recipes/byol_r50_1000ep.yaml")
     text = recipe.read_text()
     with pytest.MonkeyPatch.context() as patch:
@@ -59,27 +67,33 @@ def difference(request: pytest.FixtureRequest) -> str:
 
 @pytest.mark.slow
 def test_a_report_keeps_the_table_and_points_to_its_results(
-    difference: str, capsys: pytest.CaptureFixture[str]
+    difference: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["report", *ASKED]) == 0
     assert "61.5" in TABLE.read_text()
-    assert difference in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, *difference)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("verb", ["plan", "run"])
 def test_results_with_other_settings_are_named_before_any_cost(
-    verb: str, difference: str, capsys: pytest.CaptureFixture[str]
+    verb: str, difference: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     capsys.readouterr()
     assert main([verb, *ASKED]) == 0
-    assert difference in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, *difference)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["table5b", "table5b:byol", "table5b:byol:0"])
-@pytest.mark.parametrize("has_index", [True, False])
-def test_a_name_deletes_and_retires_no_pretraining_but_lists_its_key(
+@pytest.mark.parametrize(
+    ("name", "has_index"),
+    soak_except(
+        product(["table5b", "table5b:byol", "table5b:byol:0"], [True, False]),
+        ("table5b", True),
+        ("table5b:byol:0", False),
+    ),
+)
+def test_only_its_key_retires_or_deletes_a_pretraining_run(
     name: str, has_index: bool, runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", "5b", "--cell", "byol", "--seeds", "1"]) == 0
@@ -141,11 +155,9 @@ def pulled(runs: RunsFolder) -> dict[str, Record]:
 @pytest.mark.usefixtures("pulled")
 def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", *ASKED]) == 0
-    warning = capsys.readouterr().err
-    assert "(training/lars.py)" in warning
-    assert "table1a:byol" in warning
+    assert mentions(capsys.readouterr().err, "training/lars.py", "table1a:byol")
     notes = TABLE.with_suffix(".notes.md").read_text()
-    (note,) = (line for line in notes.splitlines() if "(training/lars.py)" in line)
+    (note,) = (line for line in notes.splitlines() if "training/lars.py" in line)
     assert "byol" in note
 
 
@@ -165,12 +177,12 @@ def test_redoing_says_its_cost_and_asks(
     pulled: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", *ASKED, "--redo-changed"]) == 2
-    assert "A100 hours" in capsys.readouterr().out
+    assert mentions(capsys.readouterr().out, "table1a:byol", "A100")
     assert runs.read_all(runs.keys()) == pulled
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["table1a", "table1a:byol"])
+@pytest.mark.parametrize("name", soak_except(["table1a", "table1a:byol"], "table1a"))
 def test_retiring_can_be_undone_after_the_repetition_has_begun(
     name: str, pulled: dict[str, Record], runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:

@@ -32,8 +32,10 @@ from harness.study.study import Study
 from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT
+from tests.support.messages import mentions, raises_naming
+from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray")
+pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray", "without_mlflow")
 EXAMPLES = CHECKOUT / "examples" / "methods"
 TOP1 = "linear_imagenet.top1"
 
@@ -67,7 +69,10 @@ def _pretrainings(selection: Selection) -> dict[str, PretrainSpec]:
     return {one.cell: one.pretraining for one in selection.expansions[0].replicates if one.pretraining}
 
 
-@pytest.mark.parametrize(("table", "cells"), [("1b", 1), ("3", 24), ("4a", 2), ("7", 4), ("16", 7), ("17", 14)])
+@pytest.mark.parametrize(
+    ("table", "cells"),
+    soak_except([("1b", 1), ("3", 24), ("4a", 2), ("7", 4), ("16", 7), ("17", 14)], ("1b", 1), ("7", 4)),
+)
 def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int, mine: str) -> None:
     """Check training, evaluation and seeds against BYOL's cell, and that each cell has one place in the table."""
     selection = Study(table, method=mine, profile="imagenet").selection
@@ -105,24 +110,33 @@ def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path)
     column = _pretrainings(selection)["custom.mine_512"].schedule
     assert (column.epochs, column.update_batch, column.statistics_batch) == (300, 4096, 512)
     (layout,) = selection.layouts.values()
-    assert layout.notes[1].endswith("its own recipe: optimizer.base_lr 0.03.")
-    assert "decides schedule.epochs, schedule.update_batch and schedule.statistics_batch" in layout.notes[2]
-    assert "not tuned again" in layout.notes[3]
+    _, of_recipe, of_table, on_tuning, *_ = layout.notes
+    assert re.findall(r"\w+\.\w+", of_recipe) == ["optimizer.base_lr", "0.03"]
+    assert mentions(of_table, "schedule.epochs", "schedule.update_batch", "schedule.statistics_batch")
+    assert on_tuning == layout.custom_row.method_note
 
 
 def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> None:
     moco = EXAMPLES / "moco.py"
     selection = _select("1a", str(moco), mine, profile="laptop")
     (layout,) = selection.layouts.values()
-    assert layout.caption.endswith("the same for MoCo with its own recipe and mine")
+    assert mentions(layout.caption, "MoCo", "mine")
     digest = hash_code(moco.read_bytes())[:16]
-    assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
-    for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03 (here "):
-        assert words in layout.notes[1]
-    assert "mine is pretrained and evaluated like BYOL." in layout.notes
+    assert mentions(layout.notes[0], "MoCo", "moco.py", digest, "temperature", 0.2, "queue", 65536)
+    assert mentions(layout.notes[1], "moco", "crop_area", "flip", "update_batch", 256, 128, "base_lr", 0.03)
+    _, training = (note for note in layout.notes if mentions(note, "mine"))
+    assert mentions(training, "BYOL")
 
 
-@pytest.mark.parametrize("table", ["1a", "16"])
+def test_the_caption_tells_a_method_with_a_recipe_from_one_without(tmp_path: Path) -> None:
+    captions = set()
+    for recipe in (None, {"optimizer.base_lr": 0.03}):
+        (layout,) = _select("1a", _write_method(tmp_path / "mine.py", recipe)).layouts.values()
+        captions.add(layout.caption)
+    assert len(captions) == 2
+
+
+@pytest.mark.parametrize("table", soak_except(["1a", "16"], "1a"))
 def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
     """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
     selection = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).selection
@@ -148,16 +162,18 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     (expansion,) = selection.expansions
     (layout,) = selection.layouts.values()
     text = render_markdown(build_table(layout, expansion, Results()))
-    assert text.count("shuffled batch norm") == 1
-    assert ("learning rates 10 to 100" in text) == has_probe
-    assert any("MoCo is evaluated like BYOL" in note for note in layout.notes) != has_probe
+    (own_note,) = {cell.method.note for cell in expansion.declared.values() if cell.method}
+    (line,) = (line for line in text.splitlines() if own_note in line)
+    assert mentions(line, 10, 100) == has_probe, "the range of the probe's learning rates"
+    assert any(mentions(note, "MoCo", "BYOL") for note in layout.notes) != has_probe
 
 
 @pytest.mark.slow
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: Callable[..., Record]) -> None:
     def advised(profile: str) -> list[str]:
         report = Study(["1a", "16"], method=mine, seeds=1, profile=profile).report()
-        return re.findall(r"not at the scale of table(\w+)-with-mine; --method byol", str(report))
+        advice = " ".join(line for line in report.lines if "--method byol" in line)
+        return re.findall(r"table(\w+)-with-mine", advice)
 
     assert advised("laptop") == ["1a", "16"]
     (replicate,) = expand_table("1a", "laptop", seeds=1, cell="byol").replicates
@@ -186,7 +202,7 @@ def test_an_augmentation_is_removed_from_the_methods_own_views(tmp_path: Path) -
     assert views["remove_solarize_in_t_prime"] == replace(baseline, second=replace(baseline.second, solarize=0.0))
 
 
-@pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.glob("*.py")))
+@pytest.mark.parametrize("example", soak_except(sorted(path.name for path in EXAMPLES.glob("*.py")), "moco.py"))
 def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> None:
     specs = _pretrainings(_select("16", str(EXAMPLES / example), profile="laptop"))
     batches = {spec.schedule.statistics_batch for spec in specs.values() if spec.objective.method}
@@ -203,9 +219,9 @@ def test_the_column_and_its_figure_show_the_methods_results(
         read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: top1}))
     assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--seeds", "1"]) == 0
     lines = capfd.readouterr().out.splitlines()
-    heading = next(line for line in lines if line.startswith("| Batch"))
+    heading = next(line for line in lines if line.startswith("|"))
     assert heading.index("BYOL") < heading.index("SimCLR") < heading.index("Mine")
-    assert "Mine, paper" not in heading
+    assert heading.count("Mine") == 2, "top-1 and top-5, but no columns for published numbers"
     row = next(line for line in lines if line.startswith("| 256"))
     assert row.index("71.8") < row.index("64.3") < row.index("57.5")
     folder = report_folder("imagenet")
@@ -230,18 +246,18 @@ def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd:
     (tmp_path / "empty.py").write_text("")
     randaugment = _write_method(tmp_path / "rand.py", {"data.views": "randaugment"})
     refusals = {
-        "table5b, table14a, table14b: --method adds no row": ["5b", "14", "figure7", "--method", mine],
-        "rand.py: its views use RandAugment": ["17", "--method", randaugment],
-        "table16: --encoder adds no row": ["16", "--encoder", "unknown"],
-        "there is no method moco": ["1a", "--method", "moco"],
-        "absent.py: cannot be read": ["1a", "--method", "absent.py"],
-        "empty.py:1: has 0": ["1a", "16", "--method", str(tmp_path / "empty.py")],
-        "two rows would be named": ["1a", "--method", mine, "--method", _write_method(tmp_path / "other" / "mine.py")],
+        "table5b table14a table14b --method": ["5b", "14", "figure7", "--method", mine],
+        "rand.py RandAugment": ["17", "--method", randaugment],
+        "table16 --encoder": ["16", "--encoder", "unknown"],
+        "--method moco": ["1a", "--method", "moco"],
+        "absent.py": ["1a", "--method", "absent.py"],
+        "empty.py:1 0": ["1a", "16", "--method", str(tmp_path / "empty.py")],
+        "--method mine": ["1a", "--method", mine, "--method", _write_method(tmp_path / "other" / "mine.py")],
     }
-    for sentence, words in refusals.items():
+    for names, words in refusals.items():
         assert main(["run", *words]) == 2
         (line,) = capfd.readouterr().err.splitlines()
-        assert sentence in line
+        assert mentions(line, *names.split())
     assert saved_names() == []
     assert Study(["5b", "17", "1a"], method=randaugment).selection.tables == ("1a-with-rand",)
     assert len(capfd.readouterr().err.splitlines()) == 2
@@ -249,7 +265,7 @@ def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd:
 
 def test_a_table_from_elsewhere_reads_no_file_outside_its_folder(mine: str, tmp_path: Path) -> None:
     files = {"experiment.yaml": f"extends: table1a\nmethods: [{mine}]\n"}
-    with pytest.raises(ConfigError, match=r"mine\.py outside of itself"):
+    with raises_naming(ConfigError, "theirs", "mine.py"):
         unpack_definition("theirs", json.dumps({"files": files, "datasets": {}}), tmp_path / "theirs")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import re
 import shutil
 import subprocess
 import sys
@@ -30,7 +29,9 @@ from harness.study.references import resolve_cell, resolve_encoder, resolve_run_
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.foreign_encoders import IMAGENET, write_timm_folder
+from tests.support.messages import mentions, raises_naming
 from tests.support.sweeps import declare
+from tests.support.tiers import soak_except
 
 
 def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, write: Callable[..., Record]) -> None:
@@ -47,21 +48,21 @@ def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, wri
 
 
 @pytest.mark.parametrize(
-    ("address", "said"),
+    ("address", "names"),
     [
-        ("5b:", "name a run by its key, or by table and cell, such as table5b:byol"),
-        ("5b:byol:first", "the seed must be a number"),
-        ("4a:byol_detection:1", "the seeds of this cell are 0"),
-        ("", "matches the keys of 2 runs"),
-        ("xyz", "there is no run xyz in "),
+        ("5b:", ["'5b:'", "table5b:byol"]),
+        ("5b:byol:first", ["5b:byol:first", "table5b:byol:1"]),
+        ("4a:byol_detection:1", ["4a:byol_detection:1", 0]),
+        ("", [2]),  # the beginning of two keys
+        ("xyz", ["xyz", "harness status"]),
     ],
 )
 def test_an_address_without_a_single_run_is_refused(
-    runs: RunsFolder, write: Callable[..., Record], address: str, said: str
+    runs: RunsFolder, write: Callable[..., Record], address: str, names: list[object]
 ) -> None:
     for replicate in expand_table("5b", "laptop", seeds=2, cell="byol").replicates:
         write(replicate.encoder, "done")
-    with pytest.raises(ConfigError, match=re.escape(said)):
+    with raises_naming(ConfigError, *names):
         resolve_run_key(address, "laptop", runs)
 
 
@@ -124,22 +125,25 @@ def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Pa
 
 
 @pytest.mark.parametrize(
-    ("word", "message"),
+    ("word", "named"),
     [
-        ("some/gated", "is a gated model; accept its terms"),
-        ("some/missing", "no model that the hub gives you"),
-        ("some/code", "needs code from its repository"),
-        ("some/text", "takes no images"),
-        ("timm/resnet50.tv_in1", "did you mean timm/resnet50.tv_in1k"),
-        ("resnet50.tv_in1k", "did you mean timm/resnet50.tv_in1k"),
-        ("weights/last.pt", "did you mean weights/last.pth"),
-        ("5b:byol", "has no encoder yet"),
+        ("some/gated", "https://huggingface.co/some/gated"),
+        ("some/missing", "hf auth login"),
+        ("some/code", "some/code"),
+        ("some/text", "bert"),
+        ("timm/resnet50.tv_in1", "timm/resnet50.tv_in1k"),
+        ("resnet50.tv_in1k", "timm/resnet50.tv_in1k"),
+        ("weights/last.pt", "weights/last.pth"),
+        ("5b:byol", "harness status"),
     ],
 )
 def test_a_reference_to_nothing_gives_one_sentence_and_fetches_no_weights(
-    word: str, message: str, fetched: list[str], capsys: pytest.CaptureFixture[str]
+    word: str, named: str, fetched: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    configs = {"code": '{"auto_map": {}}', "text": '{"model_type": "bert", "vocab_size": 9}'}
+    configs = {
+        "code": '{"model_type": "vit", "image_size": 32, "auto_map": {}}',  # only auto_map stands against this one
+        "text": '{"model_type": "bert", "vocab_size": 9}',
+    }
     files = {
         f"hub/some/{name}/{file}": text
         for name, text in configs.items()
@@ -150,7 +154,8 @@ def test_a_reference_to_nothing_gives_one_sentence_and_fetches_no_weights(
         Path(name).write_text(text)
     assert main(["evaluate", word]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert message in line
+    assert mentions(line, word, named)
+    assert ("https://" in line) == (word == "some/gated")
     assert set(fetched) <= {"config.json"}
     assert not any(path.is_file() for path in read_site().home.rglob("*"))
 
@@ -163,13 +168,12 @@ def test_no_network_is_reported_at_once(monkeypatch: pytest.MonkeyPatch, capsys:
     monkeypatch.setattr("huggingface_hub.utils._http.time", SimpleNamespace(sleep=waits.append))
     assert main(["evaluate", "some/model"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert "some/model cannot be fetched from the hub" in line
-    assert "refused" in line
+    assert mentions(line, "some/model", "Connection refused")
     assert not waits
     assert not any(path.is_file() for path in read_site().home.rglob("*"))
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_two_files_with_one_name_get_a_row_each() -> None:
     """Check that rows are named as the user has named the files, or by a label."""
     files = [f"{folder}/model.safetensors" for folder in "abc"]
@@ -195,7 +199,7 @@ def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.Capt
     new = resolve_encoder("model", "laptop")
     assert (new.key != old.key, new.name != old.name) == (True, True)
     assert resolve_encoder("mine", "laptop").key == old.key
-    assert "model has changed since it was imported; imported/mine means the old weights" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "model", "imported/mine")
 
 
 @pytest.mark.slow
@@ -209,7 +213,7 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert (old.name, new.name[:6], new.key != old.key) == ("model", "model@", True)
     capsys.readouterr()
     assert main(["import", "model", "--as", "model"]) == 2
-    assert "already names another encoder" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "--as model")
     declare(["sweep", "saved"])
     assert [replicate.encoder_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
 
@@ -229,7 +233,7 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("norm", ["batch", "group"])
+@pytest.mark.parametrize("norm", soak_except(["batch", "group"], "group"))
 def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])

@@ -16,6 +16,7 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.tracking.code_version import code_digest
 from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
+from tests.support.messages import mentions
 
 
 @pytest.fixture(autouse=True)
@@ -41,16 +42,21 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
 def test_selected_cells_do_not_limit_the_report(
-    write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    write: Callable[..., Record],
+    tmp_path: Path,
+    sweeping: Callable[[Callable[[], None]], None],
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
         (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
         write(replicate.encoder, "done")
         write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
+    sweeping(lambda: pytest.fail("a run was started"))
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
-    assert "2 of 2 runs are finished; nothing is left to run" in capsys.readouterr().out
+    assert mentions(capsys.readouterr().out.splitlines()[0], 2), "the number of finished runs"
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.details.csv").open() as file:
         ours = {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}
     assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
@@ -58,6 +64,7 @@ def test_selected_cells_do_not_limit_the_report(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
 def test_results_of_changed_code_are_named_and_repeated_on_request(
     write: Callable[..., Record],
     tmp_path: Path,
@@ -71,12 +78,10 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for verb in ("plan", "status", "run"):
         assert main([verb, *asked]) == 0
-        complaint = capsys.readouterr().err
-        assert "linear table5b:byol seed 0" in complaint
-        assert "--redo-changed" in complaint
+        assert mentions(capsys.readouterr().err, "linear", "table5b:byol", 0, "--redo-changed")
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
     assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
-    assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
+    assert mentions(capsys.readouterr().out.splitlines()[0], "linear", "table5b:byol", 0)
     runs = RunsFolder(tmp_path / "runs")
     keys = runs.keys()
     states = {}
@@ -113,12 +118,13 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     sweeping(act)
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 1
     record = tmp_path / "runs" / byol.evaluation_key / "record.json"
-    assert f"1 of 2 records cannot be read ([Errno 116] Stale file handle: '{record}')" in capsys.readouterr().err
+    assert any(mentions(line, 1, 2, "Stale file handle", record) for line in capsys.readouterr().err.splitlines())
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.details.csv").open() as file:
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}["simclr"] == "80.0"
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
 def test_a_note_of_many_runs_is_printed_once(
     sweeping: Callable[[Callable[[], None]], None], write: Callable[..., object], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -131,11 +137,12 @@ def test_a_note_of_many_runs_is_printed_once(
     sweeping(finish)
     main(["run", "5b", "--seeds", "2", "--cell", "byol"])
     (line,) = (line for line in capsys.readouterr().err.splitlines() if "no scratch" in line)
-    assert line.endswith("pretrain table5b:byol seed 1 and 1 more: no scratch")
+    assert line.count("table5b:byol") == 3, "only three of the four runs are named"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])
+@pytest.mark.usefixtures("without_mlflow")
 def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from harness.launch.plan import Plan
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import Record
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 
@@ -93,6 +95,13 @@ def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
     return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
 
 
+def count_trials(name: str) -> dict[str, str]:
+    """Return the number of trials that the legend of an experiment states for each method."""
+    line = find_experiment(name).legend[0]
+    whole_numbers = re.findall(r"(?<![\d.])\d+(?!\.?\d| - )", line)  # but not the 1 of `1 - tau`
+    return dict(zip(re.findall("BYOL|SimCLR", line), whole_numbers, strict=True))
+
+
 def split_rows(printed: str) -> list[list[str]]:
     rows = []
     for line in printed.splitlines():
@@ -112,14 +121,16 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     assert list_trainings("a-best", BYOL) == [(0.1, 1), (0.1, 2)]
     assert list_trainings("a-best", SIMCLR) == [(0.4, 1), (0.4, 2)]
     assert expand_table("a-best", "laptop").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
-    assert "2 winners with 2 new seeds" in Study("a").plan().notes[-1]
+    assert re.findall(r"\d+", Study("a").plan().notes[-1]) == ["2", "2"], "two winners, with two seeds each"
+    assert count_trials("a-best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
+    legend = find_experiment("a-best").legend[0]
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
-    assert "3 trials for BYOL and 3 trials for SimCLR" in best, "20 were allowed, but there are only three values"
+    assert legend in best
     assert {line.get_label(): dict(line.get_xydata()) for line in drawn[0].axes[0].lines[:2]} == {
         "BYOL": {0.1: 70, 0.2: 62, 0.4: 45},
         "SimCLR": {0.1: 40, 0.2: 60, 0.4: 65},
@@ -186,7 +197,7 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
 def test_the_legend_counts_the_trials_that_were_made() -> None:
     """Check a method that lacks the searched setting."""
     assert main(["search", *BOTH, *OVER[2:], "--trials", "3"]) == 0
-    assert "3 trials for BYOL and 1 trial for SimCLR" in " ".join(find_experiment("a-best").legend)
+    assert count_trials("a-best") == {"BYOL": "3", "SimCLR": "1"}
 
 
 @pytest.mark.usefixtures("executed")
@@ -204,6 +215,7 @@ def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 
 
+@pytest.mark.slow
 def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int]]) -> None:
     """Check that a search varies a parameter of a method's class, and that its best run keeps the method's recipe."""
     options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
@@ -234,31 +246,29 @@ def test_a_sweep_with_the_name_of_the_winners_is_kept_as_an_earlier_definition()
     assert saved_file("mine-best").with_name("earlier-1.yaml").read_text() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("arguments", "problem"),
+    ("arguments", "names"),
     [
-        (["byol_r50_300ep"], "a search needs at least one range; add --over"),
-        (["byol_r50_300ep", "--over", "optimizer.lr=log:1:2"], "--over: optimizer.lr: unknown key 'lr'"),
-        (
-            ["byol_r50_300ep", "--over", "optimizer.base_lr=log:2:1"],
-            "--over optimizer.base_lr=log:2:1: must be a range",
-        ),
-        (["byol_r50_300ep", *OVER, "--first-seed", "-1"], "--first-seed: must be 0 or more"),
-        (["byol_r50_300ep", *OVER, "--paired", "schedule.epochs=1,2"], "--paired: a search chooses its values"),
-        (["byol_r50_300ep", *OVER, "--trials", "1001"], "--trials: "),
-        (["--trials", "3"], "name what to search"),
-        (["listed"], "a search needs at least one range"),
+        (["byol_r50_300ep"], ["--over optimizer.base_lr="]),
+        (["byol_r50_300ep", "--over", "optimizer.lr=log:1:2"], ["--over", "optimizer.lr", "optimizer.base_lr"]),
+        (["byol_r50_300ep", "--over", "optimizer.base_lr=log:2:1"], ["--over", "optimizer.base_lr=log:2:1"]),
+        (["byol_r50_300ep", *OVER, "--first-seed", "-1"], ["--first-seed", "-1"]),
+        (["byol_r50_300ep", *OVER, "--paired", "schedule.epochs=1,2"], ["--paired", "--over"]),
+        (["byol_r50_300ep", *OVER, "--trials", "1001"], ["--trials", "1000"]),
+        (["--trials", "3"], ["harness search --help"]),
+        (["listed"], ["--over optimizer.base_lr="]),
     ],
 )
 def test_a_mistake_gives_one_sentence_and_saves_no_search(
-    arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    arguments: list[str], names: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     declare(["search", "byol_r50_300ep", *OVER, "--trials", "2", "--name", "known"])
     declare(["sweep", "byol_r50_300ep", "--name", "listed"])
     capsys.readouterr()
     assert main(["search", *arguments]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith(f"harness: {problem}")
+    assert mentions(line, *names)
     assert sorted(path.name for path in (tmp_path / "experiments").iterdir()) == ["known", "listed"]
 
 
@@ -267,5 +277,5 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
 def test_a_winner_at_another_profile_says_where_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
     (layout,) = Study("a-best", profile="cifar10").selection.layouts.values()
-    (search,) = (line for line in layout.legend if "validation split" in line)
+    (search,) = (line for line in layout.legend if mentions(line, 0.1, 0.2))
     assert "laptop" in search

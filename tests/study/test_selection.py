@@ -11,6 +11,7 @@ from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.study.inputs import Importer
 from harness.study.selection import read_targets
 from harness.study.study import Study
+from tests.support.messages import mentions, raises_naming
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
 
@@ -53,10 +54,9 @@ def test_a_table_requested_with_its_figure_is_run_completely() -> None:
 def test_a_table_without_runs_has_no_cells_to_select() -> None:
     assert "6" not in table_ids()
     assert Study(["6", "10"]).selection.requested == []
-    with pytest.raises(
-        ConfigError, match="no runs are declared for the requested names, so there are no cells to choose from"
-    ):
+    with raises_naming(ConfigError, "--cell") as raised:
         Study(["6", "10"], cell="flip_prob").status()
+    assert not mentions(raised.value, "flip_prob"), "no other name would do either"
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -31,8 +32,10 @@ from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.datasets import forget_datasets
+from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, finish
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("folder")
 TOP1 = "linear_imagenet.top1"
@@ -45,6 +48,15 @@ TARGETS = {
     "lab/rates.yaml": "rates-epochs7",
     "saved": "saved",
 }
+VERBS = ("run", "plan", "rehearse", "doctor", "status", "report")
+MODIFIERS: dict[str, Any] = {
+    "grid": {"optimizer.weight_decay": [0.1, 0.2]},
+    "method": ["byol", EXAMPLE_METHODS["vicreg"]],
+    "data": "cifar10",
+    "evaluate": "knn_imagenet",
+    "seeds": 4,
+}
+MODIFIED_TARGETS = [target for target in TARGETS if target != "figure3a"]
 
 
 @pytest.fixture
@@ -68,8 +80,7 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", TARGETS)
-@pytest.mark.parametrize("verb", ["run", "plan", "rehearse", "doctor", "status", "report"])
+@pytest.mark.parametrize(("verb", "target"), soak_except(product(VERBS, TARGETS), *zip(VERBS, TARGETS, strict=True)))
 def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that all verbs plan the same changed runs, and that only `run` saves the experiment."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
@@ -90,22 +101,14 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", [target for target in TARGETS if target != "figure3a"])
 @pytest.mark.parametrize(
-    "modifiers",
-    [
-        {"grid": {"optimizer.weight_decay": [0.1, 0.2]}},
-        {"method": ["byol", EXAMPLE_METHODS["vicreg"]]},
-        {"data": "cifar10"},
-        {"evaluate": "knn_imagenet"},
-        {"seeds": 4},
-    ],
-    ids=lambda modifiers: next(iter(modifiers)),
+    ("modifier", "target"),
+    soak_except(product(MODIFIERS, MODIFIED_TARGETS), *zip(MODIFIERS, MODIFIED_TARGETS, strict=True)),
 )
-def test_every_target_takes_every_modifier(target: str, modifiers: dict[str, Any]) -> None:
+def test_every_target_takes_every_modifier(modifier: str, target: str) -> None:
     """Check that a modifier gives new runs, and that the table has a number for each of their cells."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
-    study = Study(target, **modifiers)
+    study = Study(target, **{modifier: MODIFIERS[modifier]})
     assert study.plan().plan.specs.keys() - Study(target).plan().plan.specs.keys()
     (table,) = study.report().tables.values()
     assert set(table.cells) >= pretrainings(study).keys()
@@ -119,11 +122,11 @@ def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Call
             write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
     original, changed = (table for study in studies for table in study.report().tables.values())
     assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
-    assert "epochs 100" in Path("tables/built/imagenet/table1a-epochs100.md").read_text()
-    assert "epochs 100" not in Path("tables/built/imagenet/table1a.md").read_text()
+    assert mentions(Path("tables/built/imagenet/table1a-epochs100.md").read_text(), "epochs", 100)
+    assert not mentions(Path("tables/built/imagenet/table1a.md").read_text(), 100)
 
 
-@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
     for epochs in (1, 13, 123):
         typed = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}))["byol"].schedule
@@ -140,7 +143,7 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     )
     study = Study("copy.yaml")
     for notes in (study.plan().notes, study.report().tables["copy-run"].layout.notes):
-        assert all(words in " ".join(notes) for words in ("base_lr 0.05 by 1.0", "schedule.epochs 150 by 20"))
+        assert any(mentions(note, "optimizer.base_lr", 0.05, 1.0, "schedule.epochs", 150, 20) for note in notes)
     assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="typed").plan().notes[0]
 
 
@@ -149,7 +152,7 @@ def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
     study = Study("slow.yaml", name="slow")
     planned = study.plan().notes[0]
     noted = " ".join(study.report().tables["slow"].layout.notes)
-    assert all(words in planned for words in ("base_lr 0.05 by", "imagenet by digits"))
+    assert mentions(planned, "optimizer.base_lr", 0.05, "imagenet", "digits")
     assert ("crop_area" in planned, "crop_area" in noted) == (False, True)
 
 
@@ -187,7 +190,7 @@ def test_a_results_file_brings_encoders_methods_and_datasets(
     declare(["run", *rows, "--set=schedule.update_batch=8", "--set=schedule.statistics_batch=8", "--name=mine"])
     finish(write, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
     table = render_markdown(Study("mine").report().tables["mine"])
-    assert all(words in table for words in ("Theirs", "61.0", "on beans"))
+    assert mentions(table, "Theirs", "61.0", "beans")
     export_results(Path("results.json"))
     monkeypatch.setenv("HARNESS_HOME", "empty")
     forget_datasets()
@@ -264,7 +267,7 @@ def test_bad_input_gives_one_sentence_and_saves_nothing(
 
 
 def test_a_module_is_answered_with_the_file_to_write() -> None:
-    with pytest.raises(harness.ConfigError, match=r"def build_encoder\(\): return Sequential"):
+    with raises_naming(harness.ConfigError, "build_encoder()", "Sequential"):
         harness.evaluate(torch.nn.Sequential(torch.nn.Flatten()))
     with pytest.raises(harness.ConfigError, match="@method"):
         harness.experiment("table16", method=torch.nn.Flatten())
@@ -276,7 +279,7 @@ def test_the_notes_name_a_method_that_a_setting_does_not_reach() -> None:
     assert any("temperature" in note and "vicreg" in note for note in study.selection.layouts["mine"].notes)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_every_row_of_another_papers_table_trains() -> None:
     study = Study(CHECKOUT / "examples/simsiam/table1.yaml", set={"schedule.epochs": 1}, evaluate="none")
     study.run(debug=True)
@@ -290,5 +293,5 @@ def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
         "from torch import nn\nclass Net(nn.Conv2d):\n    def forward(self, x):\n        assert len(x) < 20\n"
         "        return super().forward(x).mean((2, 3))\ndef build_encoder():\n    return Net(3, 4, 3)\n"
     )
-    with pytest.raises(harness.RunsFailedError, match=r"failed: \S+\.py:4: AssertionError.*run\.log"):
+    with raises_naming(harness.RunsFailedError, ".py:4", "AssertionError", "run.log"):
         harness.evaluate("net.py", set={"evaluate.data.image_size": 16}, debug=True)

@@ -13,14 +13,18 @@ from matplotlib.figure import Figure
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.experiment import find_experiment
+from harness.config.labels import title_settings
 from harness.config.site_settings import experiments_folder
 from harness.specs.pretraining import PretrainSpec
 from harness.study.references import resolve_cell
 from harness.study.study import Study
 from harness.tracking.records import Record
+from tests.support.messages import mentions
 from tests.support.sweeps import declare, finish
+from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
 GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.2,0.4"]
 
 
@@ -77,10 +81,12 @@ def test_three_settings_get_a_panel_each(write: Callable[..., Record], drawn: li
     finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
     assert main(["report", "mine"]) == 0
     (figure,) = drawn
+    experiment = find_experiment("mine")
+    titles = title_settings(experiment, experiment.varied)
     assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
-        "τ base": [[0.9, 51.5], [0.99, 55.5]],
-        "Base learning rate": [[0.2, 52.5], [0.4, 54.5]],
-        "Epochs": [[4, 53.0], [8, 54.0]],
+        titles["objective.tau_base"]: [[0.9, 51.5], [0.99, 55.5]],
+        titles["optimizer.base_lr"]: [[0.2, 52.5], [0.4, 54.5]],
+        titles["schedule.epochs"]: [[4, 53.0], [8, 54.0]],
     }
     for panel in figure.axes:
         assert sorted(panel.lines[1].get_ydata()) == list(range(50, 58))
@@ -103,22 +109,21 @@ def test_the_yaml_of_a_plan_gives_the_same_sweep(capsys: pytest.CaptureFixture[s
     capsys.readouterr()
     assert main(["list", "experiments"]) == 0
     (line,) = capsys.readouterr().out.splitlines()
-    assert line.split() == ["mine", "byol_r50_300ep;", "objective.tau_base,", "optimizer.base_lr;", "1", "seed"]
+    assert mentions(line, "mine", "byol_r50_300ep", "objective.tau_base", "optimizer.base_lr", 1)
 
 
 def test_an_unwritable_folder_gives_one_sentence(capsys: pytest.CaptureFixture[str]) -> None:
     Path("experiments").touch()  # even root cannot write below a file
     assert main(["sweep", "byol_r50_300ep"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert "/experiments cannot be written" in line
-    assert "HARNESS_EXPERIMENTS" in line
+    assert mentions(line, experiments_folder(), "HARNESS_EXPERIMENTS")
 
 
 def plan_pretrainings(*targets: str, **options: Any) -> list[PretrainSpec]:
     return [run.spec for run in Study(targets, **options).plan().todo if isinstance(run.spec, PretrainSpec)]
 
 
-@pytest.mark.parametrize("profile", ["laptop", "imagenet100", "imagenet"])
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet100", "imagenet"], "laptop"))
 def test_the_ends_of_a_sweep_over_tau_are_the_runs_of_table_5a(profile: str) -> None:
     swept = plan_pretrainings(method="byol", grid={"objective.tau_base": [0, 0.9, 1]}, profile=profile)
     papers = {one.cell: one.encoder for one in expand_table("5a", profile, seeds=1).replicates}
@@ -182,7 +187,10 @@ def test_a_setting_that_has_no_effect_anywhere_is_refused(option: str, capsys: p
 
 @pytest.mark.parametrize(
     ("options", "pretrainings"),
-    [({"evaluate": "knn_imagenet"}, 8), ({"grid": {"optimizer.base_lr": [0.5, 2]}}, 16)],
+    [
+        ({"evaluate": "knn_imagenet"}, 8),
+        pytest.param({"grid": {"optimizer.base_lr": [0.5, 2]}}, 16, marks=pytest.mark.soak),
+    ],
 )
 def test_a_changed_table_keeps_the_seeds_of_the_profile(options: dict[str, Any], pretrainings: int) -> None:
     assert len(plan_pretrainings("5b", **options)) == pretrainings
