@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import asdict, replace
+from itertools import chain, repeat
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -75,6 +76,7 @@ def test_a_process_deletes_its_lease_when_it_stops(tmp_path: Path, owner: subpro
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only /proc tells a zombie from a living process")
 def test_a_killed_process_is_noticed_at_once(tmp_path: Path, owner: subprocess.Popen[str]) -> None:
     os.kill(owner.pid, signal.SIGKILL)
     os.waitid(os.P_PID, owner.pid, os.WEXITED | os.WNOWAIT)  # it stays a zombie
@@ -123,7 +125,7 @@ def test_waiting_ends_when_a_lease_is_renewed_or_has_expired(
 
 
 def test_heartbeats_continue_after_a_storage_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    beats = Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), None, None])
+    beats = Mock(side_effect=chain([OSError(errno.ESTALE, "Stale file handle")], repeat(None)))
     monkeypatch.setattr(lease.os, "utime", beats)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     heartbeat = Heartbeat(tmp_path)
