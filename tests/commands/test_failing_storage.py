@@ -39,6 +39,18 @@ def test_a_full_disk(
     assert mentions(capsys.readouterr().err.splitlines()[-1], tmp_path, "No space left on device")
 
 
+def test_a_full_disk_and_a_read_error_get_different_advice(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    messages = []
+    for number in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
+        monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(number, "the same text")))
+        assert main(["import", "encoder.pt", "--as", "mine"]) == 2
+        messages.append(capsys.readouterr().err.rpartition("the same text")[2])
+    full, over_quota, unreadable = messages
+    assert full == over_quota != unreadable
+
+
 def test_an_import_does_not_blame_the_file(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a read error is retried, and then reported as what it is."""
     with failing("*encoder.pt"):
