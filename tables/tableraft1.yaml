@@ -2,7 +2,7 @@
 table: raft1
 title: Table 1 of RAFT
 caption: Variants of BYOL and RAFT on CIFAR-10 (300 epochs, linear evaluation)
-metrics: [pretrain.align, pretrain.uniform, linear_raft.top1]
+metrics: [pretrain.align, pretrain.representation_uniform, linear_raft.top1]
 columns: {model: Model, predictor: Predictor, cross_model: Cross-model weight}
 bold: {best: false}
 wide: true
@@ -27,58 +27,59 @@ paper:
     linear_raft.top1: {mean: 42.74, half_range: 0.41}
   rand_baseline_lp:
     pretrain.align: {mean: 0.007809, uncertain: true}
-    pretrain.uniform: {mean: -0.51}
+    pretrain.representation_uniform: {mean: -0.51}
   byol:
     pretrain.align: {mean: 0.002503}
-    pretrain.uniform: {mean: -2.22, uncertain: true}
+    pretrain.representation_uniform: {mean: -2.22, uncertain: true}
     linear_raft.top1: {mean: 64.32, half_range: 0.89}
   byol_prime:
     pretrain.align: {mean: 0.002209}
-    pretrain.uniform: {mean: -2.07}
+    pretrain.representation_uniform: {mean: -2.07}
     linear_raft.top1: {mean: 69.21, half_range: 1.01}
   raft:
     pretrain.align: {mean: 0.00189}
-    pretrain.uniform: {mean: -2.04}
+    pretrain.representation_uniform: {mean: -2.04}
     linear_raft.top1: {mean: 71.31, half_range: 0.75}
   byol_lp:
     pretrain.align: {mean: 0.000771}
-    pretrain.uniform: {mean: -2.16, uncertain: true}
+    pretrain.representation_uniform: {mean: -2.16, uncertain: true}
     linear_raft.top1: {mean: 67.64, half_range: 0.9}
   byol_prime_lp:
     pretrain.align: {mean: 0.000732}
-    pretrain.uniform: {mean: -2.19}
+    pretrain.representation_uniform: {mean: -2.19}
     linear_raft.top1: {mean: 68.61, half_range: 0.73}
   raft_lp:
     pretrain.align: {mean: 0.000742}
-    pretrain.uniform: {mean: -2.23}
+    pretrain.representation_uniform: {mean: -2.23}
     linear_raft.top1: {mean: 67.55, half_range: 0.55}
   byol_np:
     pretrain.align: {mean: 1.94e-10}
-    pretrain.uniform: {mean: -0.14, uncertain: true}
+    pretrain.representation_uniform: {mean: -0.14, uncertain: true}
     linear_raft.top1: {mean: 20.92, half_range: 1.29}
   byol_prime_np:
     pretrain.align: {mean: 1.35e-10}
-    pretrain.uniform: {mean: -0.1, uncertain: true}
+    pretrain.representation_uniform: {mean: -0.1, uncertain: true}
     linear_raft.top1: {mean: 16.92, half_range: 1.05}
   raft_np:
     pretrain.align: {mean: 0.001607}
-    pretrain.uniform: {mean: -0.006}
+    pretrain.representation_uniform: {mean: -0.006}
     linear_raft.top1: {mean: 11.72, half_range: 0.05}
   tanbyol_lp:
     pretrain.align: {mean: 0.000783}
-    pretrain.uniform: {mean: -1.92, uncertain: true}
+    pretrain.representation_uniform: {mean: -1.92, uncertain: true}
     linear_raft.top1: {mean: 67.63, half_range: 1.27}
   tanbyol_prime_lp:
     pretrain.align: {mean: 0.000752}
-    pretrain.uniform: {mean: -2.19}
+    pretrain.representation_uniform: {mean: -2.19}
     linear_raft.top1: {mean: 67.66, half_range: 0.76}
   tanraft_lp:
     pretrain.align: {mean: 0.000761}
-    pretrain.uniform: {mean: -2.13}
+    pretrain.representation_uniform: {mean: -2.13}
     linear_raft.top1: {mean: 69.31, half_range: 0.87}
 source: Shi et al. 2020 (arXiv 2011.10944), Table 1; three seeds; its authors do not define their ±
 notes:
-  - Lower is better for the align and uniform losses, which are means over the last 10 epochs.
+  - Lower is better for the align and uniform losses, which are means over the last 10 epochs. Alignment is measured on
+    the predictions, and uniformity on the encoder's output.
   - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
     nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). Our results may therefore exceed the
     paper's.

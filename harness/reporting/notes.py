@@ -23,6 +23,10 @@ MEANINGS = {
     "trivial": "No better than an answer that ignores the image",
     "grid_edge": "The evaluation has a grid of its own, such as learning rates for the probe, and chose its edge",
 }
+UNMEASURED = (
+    "Uniformity is left out for runs of version 0.4, which measured it on the projections instead of the encoder's "
+    "output (to train them again, add --redo-changed to harness run)"
+)
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper prints no spread, so its accuracy has to tell of a collapse
 MOST_WARNED_ROWS = 3
 
@@ -62,6 +66,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     if table.origin:  # for the runs in HARNESS_HOME, the command has said so already, with the remedy
         changed = [number.cell for number in shown if number.cell in table.changed_code]
         names_by_problem["Computed by code that has changed since"] = name_cells(changed)
+    names_by_problem[UNMEASURED] = name_cells([number.cell for number in shown if number.status == "unmeasured"])
     scores = _name_numbers(table)
     for mark in ("not_finite", "trivial"):  # these hold for one score of a cell, and not for its others
         marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
@@ -236,6 +241,8 @@ def _describe_missing(table: Table) -> Iterator[str]:
 
 
 def _describe_status(number: CellNumber) -> str:
+    if number.status == "unmeasured":
+        return UNMEASURED
     commands = f", run {' and '.join(number.commands)}" if number.commands else ""
     if not number.seeds_required:
         return f"Data not prepared here{commands}"

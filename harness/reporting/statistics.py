@@ -29,7 +29,9 @@ MAX_HIDDEN_HALF_RANGE = 0.25  # in points; the paper prints only larger ones, an
 EXPECTED_RANGE_OF_THREE = 3 / math.sqrt(math.pi)  # of three numbers from a standard normal distribution
 
 Place = tuple[str, str]  # a cell and a metric
-NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "quoted"]
+NumberStatus = Literal[
+    "complete", "partial", "pending", "outdated", "unmeasured", "failed", "diverged", "stopped", "quoted"
+]
 VerdictName = Literal["close", "different", "includes zero"]
 
 
@@ -157,12 +159,10 @@ def _combine_rows(rows: Sequence[Any]) -> CellNumber:
 def _combine_states(states: set[str]) -> NumberStatus:
     if states == {"done"}:
         return "complete"
-    if "failed" in states:
-        return "failed"
-    if "outdated" in states:
-        return "outdated"
-    if "diverged" in states:
-        return "diverged"
+    worst_first: tuple[NumberStatus, ...] = ("failed", "outdated", "unmeasured", "diverged")
+    for status in worst_first:
+        if status in states:
+            return status
     if states == {"stopped"}:
         return "stopped"
     return "partial" if "done" in states else "pending"

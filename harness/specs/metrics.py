@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 
 GRID_EDGE_FLAG = "grid_edge"  # the flag of an evaluation that has chosen the smallest or largest value of a grid
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
+REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
+PROJECTION_UNIFORMITY = "pretrain.uniform"  # the only uniformity that runs of version 0.4 have
 
 
 @dataclass(frozen=True)
@@ -82,7 +84,8 @@ NAMED_METRICS = (
     Metric("pretrain.spread", "Spread", "1", 3),
     Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
     Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
-    Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
+    Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False),
+    Metric(PROJECTION_UNIFORMITY, "Uniform (projections)", "1", 3, higher_is_better=False),
     Metric("views.t", "T", "share", 1),
     Metric("views.t_prime", "T'", "share", 1),
     Metric("split.classes", "Classes", "count", 0),

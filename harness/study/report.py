@@ -350,4 +350,5 @@ def _is_figure_finished(figure: PaperFigure, tables: Mapping[str, Table]) -> boo
 
 def _are_finished(numbers: Iterable[CellNumber]) -> bool:
     """Return whether each of our numbers has the result of at least one seed; a divergence is one."""
-    return all(number.status == "quoted" or number.ours is not None or number.diverged for number in numbers)
+    expected = [number for number in numbers if number.status not in ("quoted", "unmeasured")]
+    return all(number.ours is not None or number.diverged for number in expected)

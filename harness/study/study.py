@@ -309,8 +309,8 @@ class Study:
         """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
 
         The columns are `experiment`, `cell`, `seed`, `metric`, `value`, `state` (done, diverged, stopped, failed,
-        outdated or pending), `encoder_key`, `evaluation_key`, one for each mark such as `collapsed`, and one for each
-        setting.
+        outdated, pending, or unmeasured if the run is older than the metric), `encoder_key`, `evaluation_key`, one for
+        each mark such as `collapsed`, and one for each setting.
         A score that is compared with a `baseline` cell has `seed_difference`, and the `difference` of all seeds with
         its 95 % interval from `difference_low` to `difference_high`.
         """

@@ -115,9 +115,11 @@ class Pretraining:
         """Add the metrics of an update to their sums; an update that has overflowed in float16 is only counted."""
         metrics = alignment_and_uniformity(outputs, self.ranks)
         if metrics and self.state.loss_scaler:
-            lost = (metrics["align"] + metrics["uniform"]).isnan()
+            lost = torch.stack(list(metrics.values())).isnan().any()
             metrics = {name: value.masked_fill(lost, 0) for name, value in metrics.items()}
             metrics["overflows"] = lost
+        if self._sums:  # an older checkpoint may lack a sum, and a sum that begins late would give a wrong mean
+            metrics = {name: value for name, value in metrics.items() if name in self._sums}
         self._sums = {name: self._sums.get(name, 0.0) + value for name, value in metrics.items()}
 
     def _seed_random_layers(self, step: int) -> None:
@@ -252,16 +254,22 @@ def build_pretraining_state(
 
 
 def alignment_and_uniformity(outputs: Outputs, ranks: Ranks) -> dict[str, Tensor]:
-    """Return two metrics of the RAFT paper: alignment of both views' predictions, and uniformity of projections.
+    """Return the alignment of both views' predictions, and the uniformity of representations and of projections.
 
-    All processes compute both metrics from the same images, so a checkpoint that the first process saves is valid for
+    The RAFT paper reports the first two: its uniformity is defined on the encoder's output, before the projector.
+
+    All processes compute the metrics from the same images, so a checkpoint that the first process saves is valid for
     all processes.
     """
-    names = ("predictions1", "predictions2", "projections")
+    names = ("predictions1", "predictions2", "representations", "projections")
     if not outputs.keys() >= set(names):  # a custom method need not have predictions
         return {}
-    p1, p2, projections = (ranks.gather_all(outputs[name])[:PAIRED_IMAGES] for name in names)
-    return {"align": diagnostics.alignment(p1, p2), "uniform": diagnostics.uniformity(projections)}
+    p1, p2, representations, projections = (ranks.gather_all(outputs[name])[:PAIRED_IMAGES] for name in names)
+    return {
+        "align": diagnostics.alignment(p1, p2),
+        "representation_uniform": diagnostics.uniformity(representations),
+        "uniform": diagnostics.uniformity(projections),
+    }
 
 
 def load_calibration_views(spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -> Tensor:

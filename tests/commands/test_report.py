@@ -23,6 +23,7 @@ from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
 from tests.support import copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
+from tests.support.generated_results import GeneratedResults
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.messages import mentions, raises_naming
 from tests.support.recorded_runs import RECORDED, export_table_5
@@ -158,6 +159,21 @@ def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> No
         ("10", "table10"),
         ("S1", "figurecollapse"),
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("installation")
+def test_the_paper_keeps_a_table_whose_runs_are_older_than_a_metric(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", "")
+    selection = Study("tables", seeds=1).selection
+    results = GeneratedResults(one for one in selection.expansions if one.table == "raft1")
+    for record in results.records.values():
+        record.results["pretrain.uniform"] = record.results.pop("pretrain.representation_uniform")
+    tables = build_tables(selection, results, PreparedDatasets())
+    (source,) = write_paper(selection, tables, {}, results, tmp_path, two_columns=False).files
+    assert mentions(source.read_text(encoding="utf-8"), "tableraft1", "figureraft4")
 
 
 @pytest.mark.soak

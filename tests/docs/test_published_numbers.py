@@ -40,7 +40,9 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
     assert compose_page(report, drawings) == (RESULTS / "laptop" / "README.md").read_text(), "run `make docs`"
     assert [drawing.figure for drawing in drawings] == list(FIGURES)
     for name, table in report.tables.items():
-        assert {number.status for number in table.expected_numbers} == {"complete"}, name
+        for number in table.expected_numbers:
+            is_newer_than_the_runs = number.metric == "pretrain.representation_uniform"
+            assert number.status == ("unmeasured" if is_newer_than_the_runs else "complete"), name
 
     (findings,) = (path for path in report.files if path.name == "findings.csv")
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}

@@ -44,7 +44,16 @@ from tests.support.runs.small_pretrainings import initial_state
 from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
-PRETRAINING_RESULTS = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform", "online_top1"}
+PRETRAINING_RESULTS = {
+    "loss",
+    "spread",
+    "effective_rank",
+    "projection_norm",
+    "align",
+    "representation_uniform",
+    "uniform",
+    "online_top1",
+}
 
 
 @pytest.mark.slow

@@ -15,7 +15,8 @@ from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, read_results
-from tests.reporting.conftest import change_numbers, named_cells, notes_lost
+from tests.reporting.conftest import change_numbers, expanded, layout_of, named_cells, notes_lost
+from tests.support.memory_store import MemoryStore, make_record
 from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
 
@@ -68,6 +69,25 @@ def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> No
     assert not mentions(accuracy, "Align")
     assert mentions(losses, "Align", "Uniform", 2, 3)
     assert not mentions(losses, "Top-1")
+
+
+@pytest.mark.parametrize("name", ["raft1", "raft3"])
+def test_the_uniformity_of_projections_never_stands_in_rafts_tables(name: str) -> None:
+    """Check a cell whose first seed was trained by version 0.4, and whose second seed has both uniformities."""
+    expansion = expanded(name, "laptop", seeds=2, cell="rand_baseline_lp")
+    old = {"pretrain.align": 0.01, "pretrain.uniform": -2.4, "linear_raft.top1": 40.0}
+    new = old | {"pretrain.representation_uniform": -0.6}
+    store = MemoryStore()
+    for seed, results in enumerate((old, new)):
+        for key in (f"rand_baseline_lp.{seed}", f"rand_baseline_lp.{seed}.linear"):
+            store.records[key] = make_record(key, "done", results)
+    made = build_table(layout_of(name), expansion, store)
+    align, uniform, top1 = (made.numbers["rand_baseline_lp", metric] for metric in made.layout.metrics)
+    assert uniform.values == {1: -0.6}
+    assert (align.status, uniform.status, top1.status) == ("complete", "unmeasured", "complete")
+    assert not uniform.marks
+    for (line,) in (list_warnings(made), notes_on_missing_results(made)):
+        assert mentions(line, "--redo-changed", "Rand-Baseline-LP")
 
 
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:

@@ -20,6 +20,7 @@ def test_only_losses_and_depth_errors_are_better_if_lower() -> None:
     assert {name for name in list_metric_names() if not get_metric(name).higher_is_better} == {
         "pretrain.loss",
         "pretrain.align",
+        "pretrain.representation_uniform",
         "pretrain.uniform",
         "depth.rms",
         "depth.rel",

@@ -17,7 +17,7 @@ from harness.tracking.records import MetricPoint, Record
 from tests.support.memory_store import MemoryStore, make_record
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
-CURVE_METRICS = ("loss", "align", "uniform", "representation_norm", "projection_norm", "knn_valid")
+CURVE_METRICS = ("loss", "align", "representation_uniform", "representation_norm", "projection_norm", "knn_valid")
 POINTS_PER_CURVE = 12
 
 

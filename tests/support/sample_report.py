@@ -97,7 +97,7 @@ def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout
     if replicate.encoder_key in results.records:
         fate = results.records[replicate.encoder_key].state
     elif fate is not None and not untrained:
-        own = {"pretrain.align": 0.2, "pretrain.uniform": -3.1} if fate == "done" else {}
+        own = {"pretrain.align": 0.2, "pretrain.representation_uniform": -3.1} if fate == "done" else {}
         results.add(_record(replicate.encoder_key, replicate.encoder, fate, own, {"collapsed": mean < 1.0}))
     if fate == "done" or untrained:
         top1 = max(0.1, rule.gauss(mean, 0.15))

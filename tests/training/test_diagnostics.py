@@ -8,11 +8,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 import torch
+from scipy.spatial.distance import pdist
 from sklearn.decomposition import PCA
 
-from harness.config.expand import expand_table
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
+from harness.reporting.layouts.table_layout import read_table_layout
 from harness.specs.diagnosis import COLLAPSED_BELOW_RANK, COLLAPSED_BELOW_SPREAD, LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec
 from harness.training.diagnostics import (
@@ -65,6 +67,39 @@ def test_a_pretraining_reports_the_lengths_of_representations_and_projections(di
         reported = task.last_metrics()
     assert reported["representation_norm"] == pytest.approx(np.linalg.norm(representations, axis=1).mean(), rel=1e-5)
     assert reported["projection_norm"] == pytest.approx(np.linalg.norm(projections, axis=1).mean(), rel=1e-5)
+
+
+def test_rafts_columns_follow_its_definitions(digits: Dataset) -> None:
+    """Check Definitions 2.1 and 2.2: alignment is that of the predictions, and uniformity that of the encoder alone."""
+    with closing(Pretraining(mechanism_spec("raft"), digits, Ranks.join(8, 8))) as task:
+        method = task.state.method
+        batch = next(task.feed(0))
+        views = batch.microbatches[0]
+        with torch.no_grad():
+            representations = method.encoder(views[0])
+            p1, p2 = (method.predictor(method.online(view)[1]) for view in views)
+        task.update(0, batch)
+        reported = {f"pretrain.{name}": value for name, value in task.last_metrics().items()}
+    # for unit vectors, the squared distance is twice the cosine distance
+    expected_alignment = 2 * (1 - torch.cosine_similarity(p1, p2)).mean().item() / p1.shape[1]
+    expected_uniformity = np.log(np.exp(-2 * 2 * pdist(representations, "cosine")).mean())
+    for table in ("raft1", "raft3"):
+        align, uniform, _ = read_table_layout(table, declared_cell_ids(table)).metrics
+        assert reported[align] == pytest.approx(expected_alignment, rel=1e-4)
+        assert reported[uniform] == pytest.approx(expected_uniformity, rel=1e-4)
+
+
+def test_a_mean_that_an_older_checkpoint_did_not_begin_is_no_result(digits: Dataset) -> None:
+    with closing(Pretraining(mechanism_spec("raft"), digits, Ranks.join(8, 8))) as task:
+        feed = task.feed(0)
+        task.update(0, next(feed))
+        saved = task.state_dict()
+        del saved["sums"]["representation_uniform"]
+        task.load_state_dict(saved)
+        task.update(1, next(feed))
+        task.last_metrics()
+    assert "pretrain.uniform" in task.results()
+    assert "pretrain.representation_uniform" not in task.results()
 
 
 def test_alignment_of_independent_views() -> None:
@@ -171,7 +206,7 @@ def test_the_random_baseline_is_measured_without_training(digits: Dataset) -> No
     torch.manual_seed(untrained.initial_seed)
     pairs = zip(task.state.method.encoder.parameters(), ResNet(*untrained.architecture).parameters(), strict=True)
     assert all(torch.equal(*pair) for pair in pairs)
-    assert task.results()["pretrain.align"] > 0 > task.results()["pretrain.uniform"]
+    assert task.results()["pretrain.align"] > 0 > task.results()["pretrain.representation_uniform"]
 
 
 UPDATES = 40

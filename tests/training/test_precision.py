@@ -241,7 +241,7 @@ def test_an_overflow_in_a_reported_forward_pass_is_no_divergence(digits: Dataset
             reports.append(task.last_metrics())
     assert ["loss" in report for report in reports] == [False, True, False]
     assert all(math.isfinite(value) for report in reports for value in report.values())
-    for name in ("loss", "spread", "align", "uniform"):
+    for name in ("loss", "spread", "align", "representation_uniform", "uniform"):
         assert task.results()[f"pretrain.{name}"] == pytest.approx(reports[1][name])
     assert task.classifier.layer.weight.isfinite().all()
 

@@ -19,6 +19,7 @@ from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_f
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
 from harness.reporting.frame import MARK_COLUMNS
+from harness.reporting.notes import UNMEASURED
 from harness.reporting.table import Table
 from harness.tracking.results import Results
 
@@ -106,13 +107,14 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
 
 def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
     """Return a note for each reason not to take a cell at face value, and the tables that say what was replaced."""
-    is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported"])
+    is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported", "unmeasured"])
     is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
         "Collapsed in at least one seed": ours["collapsed"] > 0,
         "Diverged in at least one seed": ours["diverged"] > 0,
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),
+        UNMEASURED: ours["status"] == "unmeasured",
         "The same run as another point": is_shared & ours["y"].notna(),
     }
     names = {table: tables[table].layout.cell_names() for table in ours["table"].unique()}

@@ -11,6 +11,7 @@ from itertools import product
 from typing import TYPE_CHECKING
 
 from harness.reporting.colours import EXAMPLE_COLOURS, GREY, choose_colour
+from harness.specs.metrics import REPRESENTATION_UNIFORMITY
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -270,7 +271,7 @@ def draw_predictors(figure: Figure, plot: Plotter) -> None:
     accuracy.set(title="Accuracy", ylabel="Top-1 (%)")
     for cell, (label, colour) in PREDICTORS.items():
         plot.curve(loss, label, "raft1", cell, "pretrain.loss", colour)
-        plot.curve(uniformity, label, "raft1", cell, "pretrain.uniform", colour, end="pretrain.uniform")
+        plot.curve(uniformity, label, "raft1", cell, REPRESENTATION_UNIFORMITY, colour, end=REPRESENTATION_UNIFORMITY)
         plot.curve(accuracy, label, "raft1", cell, "pretrain.knn_valid", colour, end="linear_raft.top1")
 
 
@@ -282,8 +283,9 @@ def draw_cross_model_weights(figure: Figure, plot: Plotter) -> None:
         alignment.set(title=model, ylabel="Align loss", yscale="log")
         uniformity.set(title=model, ylabel="Uniform loss")
         for beta, cell in cells.items():
-            plot.curve(alignment, f"β = {beta}", "raft3", cell, "pretrain.align", end="pretrain.align")
-            plot.curve(uniformity, f"β = {beta}", "raft3", cell, "pretrain.uniform", end="pretrain.uniform")
+            label = f"β = {beta}"
+            plot.curve(alignment, label, "raft3", cell, "pretrain.align", end="pretrain.align")
+            plot.curve(uniformity, label, "raft3", cell, REPRESENTATION_UNIFORMITY, end=REPRESENTATION_UNIFORMITY)
 
 
 def name_cells(*parts: Iterable[object]) -> list[str]:

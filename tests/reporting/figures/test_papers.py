@@ -31,6 +31,7 @@ from tests.support.generated_results import (
     generated_score,
 )
 from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction
 from tests.support.tiers import soak_except
 
@@ -75,6 +76,22 @@ def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
     listed = read_points(drawing).dropna(subset="y")
     assert sorted(drawn["y"]) == pytest.approx(sorted(listed["y"]))
     assert sorted(drawn["x"]) == pytest.approx(sorted(listed["x"]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("figure", ["raft4", "raft5"])
+def test_the_uniformity_of_projections_is_never_drawn(figure: str) -> None:
+    """Check that runs of version 0.4 keep their other panels, and that a note says how to get the uniformity."""
+    selection = select(figure, seeds=1)
+    results = GeneratedResultsWithRecords(selection.expansions)
+    for key, record in results.records.items():
+        for metrics in (record.results, *(point.metrics for point in results.curve(key))):
+            metrics.pop("pretrain.representation_uniform", None)
+            metrics["pretrain.uniform"] = -2.4
+    drawing = draw(selection, results=results)
+    ours = read_points(drawing, of="ours")
+    assert ours["y"].isna().equals(ours["y_title"] == "Uniform loss")
+    assert any(mentions(note, "--redo-changed") for note in drawing.notes)
 
 
 def test_the_published_points_of_figure_3b_are_differences_within_a_method() -> None:
