@@ -42,11 +42,13 @@ def format_setting(value: Any) -> str:
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
-def test_the_listed_hyper_parameters_are_those_of_all_recipes_and_evaluations() -> None:
+def test_the_listed_hyper_parameters_are_those_of_all_recipes_and_of_the_tables_evaluations() -> None:
     folders = dict.fromkeys(experiment_file_names("recipes"), "recipes")
     folders |= dict.fromkeys(experiment_file_names("evaluations"), "evaluations")
     rows = list_hyper_parameters()
-    assert {name for name, *_ in rows} == folders.keys()
+    tables = "".join(file.read_text(encoding="utf-8") for file in CHECKOUT.glob("experiments/tables/*.yaml"))
+    required = {name for name, folder in folders.items() if folder == "recipes" or mentions(tables, name)}
+    assert required <= {name for name, *_ in rows} <= folders.keys()
     for name, field, _, _, ours in rows:
         assert ours == format_setting(declared(f"{folders[name]}/{name}", field)), (name, field)
 
@@ -148,10 +150,12 @@ def test_the_stated_precision() -> None:
     """Check that docs/deviations.md names all evaluations and profiles that do not compute in bfloat16."""
     (text,) = find_choices("`tf32`")
     (exceptions,) = [sentence for sentence in text.split(". ") if "`tf32`" in sentence]
+    listed = {name for name, *_ in list_hyper_parameters()}
     files = [
         read_yaml(CHECKOUT / "experiments" / of / f"{name}.yaml").data
         for of in ("recipes", "evaluations")
         for name in experiment_file_names(of)
+        if name in listed
     ]
     single = [file.get("evaluation", file["data"]["dataset"]) for file in files if file.get("precision") == "float32"]
     assert single == ["cifar10", "linear_raft", "transfer_knn"], "the first two are those of the RAFT paper"

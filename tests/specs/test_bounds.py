@@ -14,6 +14,7 @@ import pytest
 
 from harness import Study
 from harness.config.expand import expand_table
+from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.kinds import find_kinds
@@ -21,20 +22,17 @@ from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import FurtherViews
 from harness.tracking.records import RunsFolder, read_spec, write_spec
+from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
 RECIPE = "byol_r50_300ep"
+# The first file of each kind of evaluation.
 EVALUATIONS = {
-    "depth": "depth_nyu",
-    "detection": "detection_voc",
-    "finetune": "finetune_imagenet",
-    "logistic": "transfer_linear",
-    "knn": "knn_imagenet",
-    "linear": "linear_imagenet",
-    "segmentation": "segmentation_voc",
+    read_yaml(file).data["kind"]: file.stem
+    for file in sorted((CHECKOUT / "experiments" / "evaluations").glob("*.yaml"), reverse=True)
 }
 VIEWS = """extends: dino
 first: {operations: 0, magnitude: 0}

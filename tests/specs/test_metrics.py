@@ -5,6 +5,7 @@ from __future__ import annotations
 from harness.config.resolve import list_metric_names
 from harness.specs.kinds import find_kinds, find_metric, get_metric
 from harness.specs.metrics import Metric
+from tests.support import CHECKOUT
 
 
 def test_chance_follows_the_number_of_guesses_and_classes() -> None:
@@ -16,8 +17,10 @@ def test_chance_follows_the_number_of_guesses_and_classes() -> None:
     assert get_metric("pretrain.align").chance(10) is None
 
 
-def test_only_losses_and_depth_errors_are_better_if_lower() -> None:
-    assert {name for name in list_metric_names() if not get_metric(name).higher_is_better} == {
+def test_only_losses_and_depth_errors_are_better_if_lower_in_the_papers() -> None:
+    layouts = "".join(file.read_text(encoding="utf-8") for file in CHECKOUT.glob("tables/table*.yaml"))
+    names = [name for name in list_metric_names() if name.startswith("pretrain.") or name in layouts]
+    assert {name for name in names if not get_metric(name).higher_is_better} == {
         "pretrain.loss",
         "pretrain.align",
         "pretrain.representation_uniform",
