@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness.core.files import path_exists, read_file, write_durably
+from harness.specs.kinds import get_metric
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ class SealError(RuntimeError):
 class Selection:
     """The scores of all candidates on the validation split, by which the best candidate is chosen.
 
-    A diverged candidate has no score.
+    `metric` is the full name of a declared metric, such as `semi.valid.top1`. A diverged candidate has no score.
     """
 
     metric: str
@@ -36,8 +36,9 @@ class Selection:
 
         Of equally good candidates, the first is chosen, and candidates without a score come last.
         """
-        scores = [-math.inf if score is None else score for score in self.scores]
-        return scores.index(max(scores))
+        metric = get_metric(self.metric)
+        merits = [metric.merit(score) for score in self.scores]
+        return merits.index(max(merits))
 
 
 class Seal:

@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from harness.core.errors import CustomCodeError
 from harness.evaluation.seal import Seal, Selection
-from harness.specs.base import EvaluationData
+from harness.specs.base import EvaluationConfig, EvaluationData
 from harness.specs.choice import CandidateSpec, ChoiceSpec
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import GRID_EDGE_FLAG
@@ -94,41 +95,46 @@ def choose_and_test(
     return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
 
-def choose_by_top1(
-    evaluation: str,
+def choose_by_main_score(
+    config: EvaluationConfig,
     data: EvaluationData,
     tried: Mapping[str, T],
     score: Callable[[str, list[T]], list[dict[str, float]]],
     seal: Seal,
     ranks: Ranks,
 ) -> EvaluationResult:
-    """Choose the classifier with the best top-1 accuracy on the validation split, record the choice, and test it.
+    """Choose the model with the best main score on the validation split, record the choice, and test it.
 
     Args:
-        evaluation: The name of the evaluation, with which the names of its metrics begin.
+        config: The evaluation, which declares its metrics and its main score.
         data: The names of the splits.
-        tried: The classifiers by the names under which they are recorded.
-        score: A function of a split and some classifiers; it returns the metrics of each.
+        tried: The models by the names under which they are recorded.
+        score: A function of a split and some models; it returns the metrics of each.
         seal: The object that records the choice and guards the test split.
         ranks: The processes that work on the evaluation; the first of them records the choice.
 
     """
-    scores = tuple(metrics["top1"] for metrics in score(data.select, list(tried.values())))
-    selection = Selection(f"{evaluation}.{data.select}.top1", tuple(tried), scores)
+    scores = tuple(metrics[config.main_score] for metrics in score(data.select, list(tried.values())))
+    selection = Selection(f"{config.evaluation}.{data.select}.{config.main_score}", tuple(tried), scores)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
     (metrics,) = seal.open(chosen, lambda: score(data.test, [tried[chosen]]))
-    return EvaluationResult({f"{evaluation}.{name}": metrics[name] for name in ("top1", "top5")}, record)
+    results = {f"{config.evaluation}.{metric.name}": metrics[metric.name] for metric in config.metrics}
+    return EvaluationResult(results, record)
 
 
 def score_only_candidate(
-    evaluation: str, metric: str, test: Callable[[], dict[str, float]], seal: Seal, ranks: Ranks
+    config: EvaluationConfig, test: Callable[[], dict[str, float]], seal: Seal, ranks: Ranks
 ) -> EvaluationResult:
     """Test the network of an evaluation that has only one candidate, after recording this candidate as the choice."""
-    selection = Selection(f"{evaluation}.{metric}", ("as printed",), (None,))
+    if config.has_validation:  # tables would show the missing validation score as a failure
+        problem = f"{config.evaluation} calls score_only_candidate, which records no validation score"
+        remedy = f"call choose_by_main_score, or set has_validation = False in {type(config).__name__}"
+        raise CustomCodeError(problem, remedy)
+    selection = Selection(f"{config.evaluation}.{config.main_score}", ("as printed",), (None,))
     record = ranks.rank0_first(lambda: seal.record(selection))
     metrics = seal.open("as printed", test)
-    return EvaluationResult({f"{evaluation}.{name}": value for name, value in metrics.items()}, record)
+    return EvaluationResult({f"{config.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
 
 def flag_grid_edge(choice: Mapping[str, Any]) -> dict[str, bool]:

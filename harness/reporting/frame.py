@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import dataset_facts
-from harness.specs.kinds import find_metric
+from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
     GRID_EDGE_FLAG,
     PROJECTION_UNIFORMITY,
@@ -163,19 +163,21 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
 
 
 def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
-    """Return the mean on the validation split of each cell in which every seed has such a score.
+    """Return the `Metric.merit` of each cell's mean validation score, once every seed has one; higher is better.
 
-    A trial that was stopped early has lost, and scores minus infinity.
+    A trial that was stopped early has lost, and scores minus infinity. So has a cell with a diverged seed, if its
+    metric has no chance level.
     """
     metrics = {replicate.cell: replicate.validation_metric for replicate in expansion.replicates}
     is_score = frame["metric"] == frame["cell"].map(metrics)
-    means = {}
+    merits = {}
     for cell, values in frame[is_score].groupby("cell")["value"]:
         if all(map(math.isfinite, values)):
-            means[str(cell)] = mean(values)
+            merits[str(cell)] = get_metric(metrics[str(cell)]).merit(mean(values))
+    has_lost = is_score & (frame["state"] == "diverged") & frame["value"].isna()
     if expansion.stops_early:
-        means |= dict.fromkeys(frame["cell"][frame["state"] == "stopped"], -math.inf)
-    return means
+        has_lost |= frame["state"] == "stopped"
+    return merits | dict.fromkeys(frame["cell"][has_lost], -math.inf)
 
 
 def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:

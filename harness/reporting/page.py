@@ -301,7 +301,7 @@ def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int
 
 
 def _find_best_number(table: Table) -> CellNumber | None:
-    """Return the highest validation score of a sweep that has all its seeds; None for the tables of the papers."""
+    """Return the best validation score of a sweep that has all its seeds; None for the tables of the papers."""
     if not table.layout.validation_metric:
         return None
     scores = []
@@ -310,7 +310,7 @@ def _find_best_number(table: Table) -> CellNumber | None:
         competes = not is_before_training(number.cell) or number.cell in table.imported_cells
         if competes and number.metric == table.layout.validation_metric and number.status == "complete":
             scores.append(number)
-    return max(scores, key=lambda number: number.ours or 0.0, default=None)
+    return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours), default=None)
 
 
 def _count_numbers(table: Table) -> TableProgress:

@@ -478,14 +478,17 @@ def _list_versions(pins: Sequence[str]) -> dict[str, set[str]]:
 
 def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> Iterator[str]:
     """Yield the size of each small test split with the interval of its best accuracy, and the evaluations' notes."""
-    best: dict[str, float] = {}
+    accuracies = defaultdict[str, list[tuple[float, float]]](list)
     for replicate in replicates:
         name = replicate.evaluation.data.dataset
         is_small = dataset_facts(name).is_custom and dataset_facts(name).test_images < FEW_TEST_IMAGES
         number = table.numbers.get((replicate.cell, replicate.test_metric))
         if is_small and number and number.ours is not None:
-            best[name] = max(number.ours, best.get(name, 0))
-    for name, accuracy in best.items():
+            metric = get_metric(number.metric)
+            if metric.guesses:  # the interval holds only for a share of the images: an accuracy or an error rate
+                accuracies[name].append((metric.merit(number.ours), number.ours))
+    for name, ranked in accuracies.items():
+        _, accuracy = max(ranked)
         images = dataset_facts(name).test_images
         low, high = wilson_interval(accuracy, images)
         yield f"Only {images} test images in {name}: {accuracy:.1f} has the {INTERVAL_NAME} {low:.1f} to {high:.1f}."

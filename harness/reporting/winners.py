@@ -15,7 +15,7 @@ from harness.tracking.results import Results
 
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
-    """Return the mean on the validation split of each cell in which every seed has such a score."""
+    """Return the validation score of each finished cell as `score_cells` does, so that higher is better."""
     return score_cells(expansion, tabulate_results(expansion, results))
 
 

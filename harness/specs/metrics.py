@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 
 GRID_EDGE_FLAG = "grid_edge"  # the flag of an evaluation that has chosen the smallest or largest value of a grid
@@ -19,8 +20,9 @@ class Metric:
             `semi.valid.top1` on the validation split.
         title: the heading of the metric's column.
         digits: the number of significant digits if the unit is `1`, otherwise the number of decimals.
-        guesses: how many classes a classifier may guess for an image, such as 5 for top-5 accuracy; None if random
-            guessing has no defined score, as for a loss.
+        guesses: for an accuracy or an error rate in percent, how many classes a classifier may guess for an image, such
+            as 5 for top-5 accuracy; None for any other metric.
+        higher_is_better: False for an error rate or a loss.
 
     """
 
@@ -37,12 +39,21 @@ class Metric:
             return f"{value:#.{self.digits}g}".removesuffix(".")
         return f"{value:.{self.digits}f}"
 
+    def merit(self, value: float | None) -> float:
+        """Return a sort key that is higher for a better value; a missing value or NaN is the worst."""
+        if value is None or math.isnan(value):
+            return -math.inf
+        return value if self.higher_is_better else -value
+
     def chance(self, classes: int) -> float | None:
         """Return the score of random guessing, which tables show for a diverged encoder.
 
         Return None for a metric in which random guessing has no score, such as a loss.
         """
-        return None if self.guesses is None else 100.0 * min(self.guesses, classes) / classes
+        if self.guesses is None:
+            return None
+        accuracy = 100.0 * min(self.guesses, classes) / classes
+        return accuracy if self.higher_is_better else 100.0 - accuracy
 
 
 @dataclass(frozen=True)

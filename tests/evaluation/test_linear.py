@@ -309,7 +309,7 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
     trained: LinearProbe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the test split is not read if `selection.json` belongs to a run with other classifiers."""
-    Seal(tmp_path).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
+    Seal(tmp_path).record(Selection(metric="m.top1", candidates=("x",), scores=(1.0,)))
     opened: list[str] = []
 
     class Spy(classification.Loader):

@@ -69,7 +69,7 @@ class DepthTraining(DenseTask[DepthNetwork]):
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return score_only_candidate(self.spec.evaluation, "pct_1.25", self._score_test_split, seal, self.ranks)
+        return score_only_candidate(self.spec, self._score_test_split, seal, self.ranks)
 
     def _normalise_images(self, batch: DepthBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""

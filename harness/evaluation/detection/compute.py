@@ -111,7 +111,7 @@ class DetectionTraining(DenseTask[FasterRCNN]):
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return score_only_candidate(self.spec.evaluation, "ap50", self._score_test_split, seal, self.ranks)
+        return score_only_candidate(self.spec, self._score_test_split, seal, self.ranks)
 
     def _draw_example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
         drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))

@@ -20,7 +20,7 @@ from harness.evaluation.classification import build_tally
 from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import EvaluationResult, choose_by_top1
+from harness.evaluation.selection import EvaluationResult, choose_by_main_score
 from harness.models.encoder import Encoder
 from harness.models.norm import copy_network
 from harness.specs.datasets import dataset_facts
@@ -111,7 +111,7 @@ def evaluate_knn(spec: KnnSpec, cache: FeatureCache, ranks: Ranks, seal: Seal) -
         return classifier.scores(split, neighbours)
 
     tried = {f"neighbours={k}": k for k in spec.neighbours}
-    return choose_by_top1(spec.evaluation, data, tried, score, seal, ranks)
+    return choose_by_main_score(spec, data, tried, score, seal, ranks)
 
 
 def _vote_weight(spec: KnnSpec, cache: FeatureCache) -> float:

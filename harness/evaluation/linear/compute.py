@@ -26,7 +26,7 @@ from harness.evaluation.classification import Scorer
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear.spec import LinearData, LinearSpec
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import EvaluationResult, choose_by_top1
+from harness.evaluation.selection import EvaluationResult, choose_by_main_score
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
 from harness.models.initialisation import initialise_weights
@@ -147,7 +147,7 @@ class LinearProbe:
         self.norm.eval()
         names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
         tried = dict(zip(names, self.heads, strict=True))
-        return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._score_heads, seal, self.ranks)
+        return choose_by_main_score(self.spec, self.spec.data, tried, self._score_heads, seal, self.ranks)
 
     def _score_heads(self, split: str, heads: list[nn.Linear]) -> list[dict[str, float]]:
         """Return the metrics of each head on a split."""

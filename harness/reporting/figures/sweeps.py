@@ -25,6 +25,7 @@ from harness.reporting.figures.plotter import MARKERS
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.table import Table
 from harness.reporting.text_table import SIGNS, format_our_number
+from harness.specs.kinds import get_metric
 
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
 LOG_AXIS_RATIO = 10  # an axis is logarithmic if its largest value is at least this many times its smallest one
@@ -162,6 +163,7 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
     if len(columns) > 1:
         columns.insert(0, TRIAL_COLUMN)
     figure, panels = _make_panels(layout, len(columns))
+    higher_is_better = get_metric(layout.metrics[0]).higher_is_better
     markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
     legend = {}
     for axes, column in zip(panels, columns, strict=True):
@@ -173,13 +175,15 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
             scored = own.dropna(subset="y")
             legend[method] = _plot_cells(axes, scored, label=method, color=colour, marker=markers[method], linestyle="")
             if column == TRIAL_COLUMN:
-                axes.step(own["x"], own["y"].cummax().ffill(), where="post", color=colour, linewidth=0.8)
+                best_so_far = own["y"].cummax() if higher_is_better else own["y"].cummin()
+                axes.step(own["x"], best_so_far.ffill(), where="post", color=colour, linewidth=0.8)
                 axes.xaxis.set_major_locator(MaxNLocator(nbins=5, integer=True))
-            # A stopped trial has no score, so it stands on the axis.
+            # A stopped trial has no score, so it stands at the edge with the worst scores.
             stopped = own["x"][own["status"] == "stopped"]
             if len(stopped):
                 on_axis = axes.get_xaxis_transform()
-                axes.plot(stopped, [0] * len(stopped), "x", color=colour, transform=on_axis, clip_on=False, zorder=3)
+                edge = [0 if higher_is_better else 1] * len(stopped)
+                axes.plot(stopped, edge, "x", color=colour, transform=on_axis, clip_on=False, zorder=3)
         baseline_lines = _plot_baselines(axes, baselines)
     entries = [*legend.values(), *baseline_lines]
     if TRIAL_COLUMN in columns:

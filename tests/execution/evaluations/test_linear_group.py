@@ -322,7 +322,7 @@ def test_an_error_in_scoring_fails_one_evaluation_only(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
+    Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m.top1", candidates=("x",), scores=(1.0,)))
     with raises_naming(SealError, "selection.json"):
         execute_run(keys[0], place, keys[1:])
     records = [runs.read(key) for key in keys]
