@@ -16,6 +16,7 @@ from harness.config.expand import expand_table
 from harness.config.experiment import find_experiment
 from harness.config.labels import title_settings
 from harness.config.site_settings import experiments_folder
+from harness.reporting.winners import find_winners
 from harness.specs.pretraining import PretrainSpec
 from harness.study.references import resolve_cell
 from harness.study.study import Study
@@ -225,3 +226,12 @@ def test_the_predictor_ends_as_wide_as_a_typed_projector() -> None:
     grid = {"model.projector": [[4096, 64], [512]]}
     specs = plan_pretrainings(method=["byol", "simclr"], grid=grid, profile="imagenet")
     assert [spec.model.predictor for spec in specs] == [(4096, 64), None, (4096, 512), None]
+
+
+def test_a_sweep_has_no_winner_until_every_cell_has_a_score() -> None:
+    """Check that an early leader is not declared the winner, which would show its test result."""
+    declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.2", "--name", "unfinished"])
+    expansion = expand_table("unfinished", "laptop")
+    first, second = expansion.group_cells_by_row()[0]
+    assert find_winners(expansion, {first: 90.0}) == {}
+    assert set(find_winners(expansion, {first: 90.0, second: 91.0}).values()) == {second}

@@ -254,7 +254,6 @@ def test_a_short_training_whose_forward_passes_all_overflow_has_diverged() -> No
         state.last_update_metrics(update(state, brightness=1e6))
 
 
-@pytest.mark.slow
 def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a checkpoint between an overflow and the next growth of the scale continues bit for bit."""
     monkeypatch.setattr("harness.training.precision.GROWTH_INTERVAL", 2)
