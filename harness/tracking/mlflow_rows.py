@@ -28,7 +28,7 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
 from harness.specs.metrics import is_test_metric
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import MetricLog, Record, parse_record
+from harness.tracking.records import MetricLog, MetricPoint, Record, parse_record
 from harness.tracking.results import Results, list_scores
 
 ROW_TAG = "harness.row"  # the cell, seed and evaluation of a row, which people may rename
@@ -38,7 +38,9 @@ CURRENT = "yes"
 NOT_DEFINED = "no: not in the present definition"
 IS_CURRENT = f"tags.`{CURRENT_TAG}` = '{CURRENT}'"
 ROLES = ("encoder", "evaluation")
-POINTS_TAG = "harness.points"  # how many points of its curves a row has received
+# How many points of its curves a row has received. In version 0.4, `harness.points` counted them without thinning.
+POINTS_TAG = "harness.thinned_points"
+STEP_GROWTH = 1.05  # a brief point is sent if its step is at least this multiple of the step of the last point sent
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
 OUTDATED_TAG = "harness.outdated"  # the keys of those runs; only their home can compare them with the datasets
 CHARTED_CURVES = ("pretrain.loss", "pretrain.spread")
@@ -98,10 +100,10 @@ class Row:
         return {setting: str(value)[:MAX_CHARACTERS] for setting, value in settings.items()}
 
     def read_curves(self) -> dict[str, list[Metric]]:
-        """Return the points of its curves by role."""
+        """Return the points of its curves that MLflow gets, by role."""
         curves: dict[str, list[Metric]] = {role: [] for role in self.logs}
         for role, (_, log) in self.logs.items():
-            for point in log.read_first_reports():
+            for point in _thin_curve(log.read_first_reports()):
                 for name, value in point.metrics.items():
                     curves[role].append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
         return curves
@@ -145,6 +147,18 @@ def identify_row(replicate: CellReplicate) -> str:
 
 def short_digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()[:16]
+
+
+def _thin_curve(points: Iterable[MetricPoint]) -> list[MetricPoint]:
+    """Keep all reports, of which a training run has at most 100, and ever fewer of the brief points between them.
+
+    Whether a point is kept depends only on earlier points, because MLflow cannot take back what a live run has sent.
+    """
+    kept: list[MetricPoint] = []
+    for point in points:
+        if not point.is_brief or not kept or point.step >= STEP_GROWTH * kept[-1].step:
+            kept.append(point)
+    return kept
 
 
 def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dict[str, Metric]:

@@ -23,7 +23,7 @@ from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import FILES_ROW, Mlflow
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import MetricLog, Record, RunsFolder
 from harness.tracking.results import TrackingError, read_results
 from harness.tracking.run_index import add_to_index
 from tests.support.messages import mentions, raises_naming
@@ -36,6 +36,7 @@ from tests.support.written_runs import TOP1, VALID_TOP1, write_run, write_sweep
 
 SYNC = ["mlflow", "sync"]
 IS_FILES_ROW = f"attributes.run_name = '{FILES_ROW}'"
+REPORT_EVERY = 6_206  # steps, in 1000 epochs on ImageNet
 
 
 @pytest.fixture(autouse=True)
@@ -116,6 +117,70 @@ def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.Monke
     assert main(SYNC) == 0
     assert sent == [100]
     assert_each_point_once(site)
+
+
+def log_long_training(log: MetricLog, first: int, last: int) -> None:
+    """Log the steps after `first` of 1000 epochs on ImageNet: 50 reports, and a brief point every 100 steps."""
+    log.drop_after(first)
+    for step in range(first + 1, last + 1):
+        if step % REPORT_EVERY == 0:
+            log.append(step, {"pretrain.loss": 1 / step, "pretrain.spread": 1.0})
+        elif step % 100 == 0:
+            log.append(step, {"pretrain.loss": 1 / step}, is_brief=True)
+
+
+def read_history(site: Site, metric: str) -> list[tuple[int, float]]:
+    (row,) = find_runs(site)
+    history = MlflowClient(site.tracking_uri).get_metric_history(row.info.run_id, metric)
+    return sorted((point.step, point.value) for point in history)
+
+
+@pytest.mark.slow
+def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_at_the_end(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    (replicate,) = write_sweep((0.1,), finished=False).replicates
+    write_run(site.runs, replicate.encoder, "running", updates=())
+    log = site.runs.metric_log(replicate.encoder_key)
+    total = 50 * REPORT_EVERY
+    for checkpoint, reached in ((0, 500), (0, 9_000), (4_321, 40_000), (30_000, 200_000), (199_000, total)):
+        log_long_training(log, checkpoint, reached)
+        assert main(SYNC) == 0
+        live = read_history(site, "pretrain.loss")
+        assert len(live) <= 200
+        assert live[-1][0] >= 0.95 * reached
+
+    reported = list(range(REPORT_EVERY, total + 1, REPORT_EVERY))
+    steps = [step for step, _ in live]
+    assert [step for step, _ in read_history(site, "pretrain.spread")] == reported
+    assert {100, 200, *reported} <= set(steps)
+    assert live == [(step, 1 / step) for step in sorted(set(steps))]
+    assert len(harness.curves("rates").query("metric == 'pretrain.loss'")) == len({*reported, *range(100, total, 100)})
+
+    log.path.unlink()
+    log_long_training(log, 0, total)
+    (site.home / "mlflow.db").unlink()
+    assert main(SYNC) == 0
+    assert read_history(site, "pretrain.loss") == live
+
+
+@pytest.mark.slow
+def test_a_curve_that_version_0_4_has_begun_to_send_is_continued(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    (replicate,) = write_sweep((0.1,), finished=False).replicates
+    write_run(site.runs, replicate.encoder, "running", updates=())
+    log = site.runs.metric_log(replicate.encoder_key)
+    log_long_training(log, 0, REPORT_EVERY)
+    with monkeypatch.context() as patch:
+        patch.setattr("harness.tracking.mlflow_rows.STEP_GROWTH", 1)
+        patch.setattr("harness.tracking.mlflow_rows.POINTS_TAG", "harness.points")
+        patch.setattr("harness.tracking.mlflow.POINTS_TAG", "harness.points")
+        assert main(SYNC) == 0
+    log_long_training(log, REPORT_EVERY, 2 * REPORT_EVERY)
+    assert main(SYNC) == 0
+    assert read_history(site, "pretrain.spread") == [(REPORT_EVERY, 1.0), (2 * REPORT_EVERY, 1.0)]
+    losses = read_history(site, "pretrain.loss")
+    assert len(losses) == len(set(losses))
 
 
 @pytest.mark.slow
