@@ -134,6 +134,7 @@ class Mlflow:
         if self._file is None:
             self._owner = owner or _find_user()
         self._client: MlflowClient | None = None
+        self._has_tagged_lost_rows = False
 
     @cached_property
     def _home_id(self) -> str:
@@ -194,6 +195,7 @@ class Mlflow:
             for run in self._search_runs(experiment.experiment_id, IS_CURRENT):
                 if loss := find_loss(run, results):
                     self._hide_run(run, loss)
+        self._has_tagged_lost_rows = True
 
     def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
         """Make files the artifacts of an experiment, by their names, unless MLflow has no row of it."""
@@ -223,6 +225,8 @@ class Mlflow:
 
     def _send_row(self, experiment_id: str, place: Place, runs: RunsFolder | None) -> Run | None:
         """Send a row; try again if another command has set its parameters meanwhile."""
+        if runs and not self._has_tagged_lost_rows:  # other experiments may show a result that this row replaces
+            self.tag_lost_rows(runs)
         with self._connect(writes=True) as client:
             for _ in range(SEND_ATTEMPTS):
                 try:

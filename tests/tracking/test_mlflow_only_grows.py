@@ -21,6 +21,7 @@ from harness.config.expanded_table import CellReplicate
 from harness.launch.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.job import write_job
+from harness.study.sync import BackgroundSync
 from tests.support.mlflow_page import list_shown_runs
 from tests.support.public_commands import SHORT, write_jpeg_digits
 from tests.support.sweeps import declare
@@ -127,6 +128,26 @@ def test_a_repeated_result_gets_a_new_row_beside_the_cleaned_one(store: str) -> 
     assert main(REPORT) == 0
     assert list_scores(list_rows(store)) == [10, 20, 98.2]
     assert list_shown_scores(store) == read_scores(store) == [20, 98.2]
+
+
+@pytest.mark.parametrize("is_live", [False, True])
+def test_a_repeated_run_hides_its_old_row_in_other_experiments(is_live: bool, store: str) -> None:
+    write_sweep()
+    assert main(REPORT) == 0
+    declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.3", "--name", "other"])
+    other = harness.Study("other")
+    shared = next(one for one in other.selection.expansions[0].replicates if one.pretraining)
+    shutil.rmtree(other.site.runs.run_folder(shared.evaluation_key))
+    background = BackgroundSync(other.site, other.plan().plan, {shared.evaluation_key})
+    repeat_evaluation(shared, 97.4)
+    if is_live:
+        background.send()
+    else:
+        assert main(["report", "other"]) == 0
+    assert list_shown_scores(store, "other (laptop)") == [97.4]
+    assert list_shown_scores(store) == read_scores(store) == [20]
+    assert main(["mlflow", "sync"]) == 0
+    assert list_shown_scores(store) == read_scores(store) == [20, 97.4]
 
 
 @pytest.mark.soak
