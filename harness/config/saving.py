@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import time
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, replace
@@ -36,6 +37,7 @@ from harness.specs.datasets import dataset_facts
 
 REPORT_FOLDER = "report"  # takes the place of the profile if the runs are the same at every profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
+SAVED_FILE = "saved.json"  # in that folder too: when its definition was saved, by the hash of the definition's file
 _WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", *DISPLAY_KEYS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
@@ -123,10 +125,15 @@ def list_changes(experiment: Experiment) -> list[str] | None:
 
 
 def read_saving_time(name: str) -> float | None:
-    """Return when the definition that a name has now was saved, in seconds since 1970; None if there is none."""
+    """Return when the definition that a name has now was saved, in seconds since 1970.
+
+    Return None if the name has no definition, or one that was edited by hand or saved by version 0.4.
+    """
+    folder = experiments_folder() / name
     try:
-        return (experiments_folder() / name / EXPERIMENT_FILE).stat().st_mtime
-    except FileNotFoundError:
+        times = from_dict(dict[str, float], json.loads(read_file(folder / SAVED_FILE)))
+        return times.get(_hash_file(folder / EXPERIMENT_FILE))
+    except (FileNotFoundError, RecursionError, ValueError):
         return None
 
 
@@ -179,8 +186,17 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
         copies.originals |= _list_own_files(experiment)
         copies.write(folder)
         _write_datasets(folder, expansion)
-        _write_if_changed(folder / EXPERIMENT_FILE, definition)
+        _write_definition(folder, definition)
     return earlier
+
+
+def _write_definition(folder: Path, definition: bytes) -> None:
+    """Write a changed definition and the time; copying the folder would change a file's modification time."""
+    if _has_content(folder / EXPERIMENT_FILE, definition):
+        return
+    times = {hashlib.sha256(definition).hexdigest(): time.time()}
+    write_user_file(folder / SAVED_FILE, json.dumps(times).encode(), _REMEDY)
+    write_user_file(folder / EXPERIMENT_FILE, definition, _REMEDY)
 
 
 def _keep_earlier_definition(folder: Path) -> Path:
@@ -241,6 +257,10 @@ def _hash_file(path: Path) -> str:
     return hashlib.sha256(read_file(path)).hexdigest()
 
 
+def _has_content(file: Path, content: bytes) -> bool:
+    return os.path.isfile(file) and read_file(file) == content
+
+
 def _write_if_changed(file: Path, content: bytes) -> None:
-    if not os.path.isfile(file) or read_file(file) != content:
+    if not _has_content(file, content):
         write_user_file(file, content, _REMEDY)

@@ -106,7 +106,18 @@ class StoredExperiment:
     copies: dict[str, Copy]
     definition: str
     tags: dict[str, str]
-    defined_unix_s: float
+
+    @property
+    def last_start_unix_s(self) -> float:
+        """Return when the newest of its runs was started; a foreign record may have a time that is no date."""
+        starts = [copy.record.started_unix_s for copy in self.copies.values()]
+        return max((start for start in starts if 0 < start < 1e10), default=0.0)
+
+    @property
+    def defined_unix_s(self) -> float:
+        """Return when it was saved; if that is unknown, as for a paper's table, when its newest run was started."""
+        saved = self.tags.get("harness.saved", "")
+        return float(saved) if re.fullmatch(r"\d{1,10}\.\d+", saved) else self.last_start_unix_s
 
 
 class Mlflow:
@@ -290,6 +301,7 @@ class Mlflow:
         if not found and self._owner:
             remedy = "end the address with #NAME to read those of another account"
             warn(f"MLflow at {mask_secrets(self.uri)} has no runs of {self._owner}; {remedy}")
+        found.sort(key=lambda one: one.last_start_unix_s)  # decides between copies of a home, which share a definition
         found.sort(key=lambda one: (one.tags.get("harness.profile") == profile, one.defined_unix_s))
         return {one.tags["harness.name"]: one for one in found}
 
@@ -302,12 +314,7 @@ class Mlflow:
                     definition = self._read_artifact(run, DEFINITION_FILE)
                 except TrackingError as error:
                     warn(f"{error}; the definition of {experiment.name} is left out")
-        saved = experiment.tags.get("harness.saved", "")
-        if re.fullmatch(r"\d{1,10}\.\d+", saved):
-            defined_unix_s = float(saved)
-        else:  # a paper's table is never saved
-            defined_unix_s = max((run.info.start_time / 1000 for run in runs), default=0)
-        return StoredExperiment(self._parse_rows(runs, warn), definition, experiment.tags, defined_unix_s)
+        return StoredExperiment(self._parse_rows(runs, warn), definition, experiment.tags)
 
     def _read_artifact(self, run: Run, name: str) -> str:
         with self._connect(), tempfile.TemporaryDirectory() as temporary:

@@ -210,6 +210,34 @@ def test_the_newest_definition_is_read_whichever_folder_has_reported_last(
     assert str(own_checkout / "newer") in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("change", ["definition", "run", "run of version 0.4", "run of a paper's table"])
+def test_copying_an_old_folder_does_not_make_it_the_newest(
+    change: str, store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = "table5b" if change == "run of a paper's table" else "rates"
+    site = read_site()
+    write_sweep()
+    if change == "run of version 0.4":
+        (site.experiments / "rates" / "saved.json").unlink(missing_ok=True)
+    first = next(one for one in harness.Study(name).selection.expansions[0].replicates if one.pretraining)
+    write_run(site.runs, first.encoder, updates=())
+    write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 2.4})
+    old = shutil.copytree(site.home, own_checkout / "old")
+
+    if change == "definition":
+        write_sweep((0.3, 0.4))
+    else:
+        repeat_evaluation(first, 97.4)
+    assert main(["report", name]) == 0
+    expected = harness.results(name)
+
+    shutil.copytree(old, own_checkout / "copy", copy_function=shutil.copy)  # like `cp -r`, this renews all file times
+    monkeypatch.setenv("HARNESS_HOME", str(own_checkout / "copy"))
+    assert main(["report", name]) == 0
+    assert not harness.results(name).equals(expected)
+    assert harness.results(name, source=store).equals(expected)
+
+
 @pytest.mark.soak
 def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> None:
     first, _ = write_sweep().replicates
