@@ -146,7 +146,7 @@ def test_annotations_with_a_document_type_are_refused(declared: str, encoding: s
     content = f'<?xml version="1.0" encoding="{encoding}"?>{declared}{body}'
     (folder.root / "Annotations" / "1.xml").write_bytes(content.encode(encoding))
     with raises_naming(DataError, "1.xml", "'a'"):
-        _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
+        _read_boxes(folder, ["Annotations/1.xml"], CLASSES, 0)
 
 
 # --- images ---

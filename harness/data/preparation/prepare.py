@@ -28,6 +28,7 @@ from harness.core.text import Say, format_bytes
 from harness.data.preparation.convert import ImageConverter, JournaledWriter, ProgressCallback
 from harness.data.preparation.custom import read_custom_images
 from harness.data.preparation.parquet_copy import find_parquet_files, read_parquet_copy
+from harness.data.raw_files.archives import unpack_into
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.storage.beton import Beton, fingerprint_file
 from harness.data.storage.dataset_names import (
@@ -113,7 +114,8 @@ def prepare_dataset(
         if manifest:
             return manifest
         say(f"{name}: reading the image lists")
-        images, facts = _read_files(name, source or _generate_files(name, staging), say)
+        with unpack_into(staging.unpacked):
+            images, facts = _read_files(name, source or _generate_files(name, staging), say)
         origin = source.resolve().name if source else "generated"
         return _convert_and_install(name, images, facts, origin, staging, say, skip_broken, progress)
 
@@ -379,6 +381,11 @@ class StagingFolders:
         return self._hidden_folder("source.partial")
 
     @property
+    def unpacked(self) -> Path:
+        """Return the folder into which the dataset's archives are unpacked."""
+        return self._hidden_folder("unpacked.partial")
+
+    @property
     def journal(self) -> Path:
         """Return the folder in which the progress of an unfinished dataset is saved."""
         return self._hidden_folder("journal.partial")
@@ -390,7 +397,7 @@ class StagingFolders:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
         useless = [self.old, self.stand_in_source]
         if not (shared_path_exists(self.journal) and shared_path_exists(self.new)):
-            useless += [self.new, self.journal]
+            useless += [self.new, self.journal, self.unpacked]
         for path in useless:
             if path.is_symlink():  # the user has stored the dataset in another place and linked to it
                 path.unlink()

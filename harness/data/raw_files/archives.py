@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import bz2
 import gzip
+import hashlib
 import io
 import lzma
 import os
@@ -17,7 +18,8 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO, NamedTuple
 
@@ -38,15 +40,26 @@ _ZIPPED_KINDS = (0, 4, 8)  # file types that a zip archive may contain: unspecif
 MAX_EXPANSION_FACTOR = 50
 SPARE_BYTES = 100_000_000
 _CHUNK_BYTES = 1 << 20
+_destination: ContextVar[Path | None] = ContextVar("unpack_destination", default=None)
+
+
+@contextmanager
+def unpack_into(destination: Path) -> Iterator[None]:
+    """Make `find_or_unpack` write below `destination` and not beside the archives, whose folder may be read-only."""
+    token = _destination.set(destination)
+    try:
+        yield
+    finally:
+        _destination.reset(token)
 
 
 def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: str) -> Path:
     """Return the folder of a dataset, after unpacking it from an archive if necessary.
 
-    The folder is `source`/`folder`, or `source` itself if its path ends in `folder`. If this folder does not exist, it
-    is created by unpacking the first file of `archives` that exists in `source`. While an archive is being unpacked,
-    the new folder has a temporary name. The archive may contain `folder` or only its content. If nothing is found,
-    DataError is raised, and `where` tells the user where to get the dataset.
+    The folder is `source`/`folder`, or `source` itself if its path ends in `folder`. If this folder does not exist, the
+    first file of `archives` that exists in `source` is unpacked. The result may be outside `source` (see
+    `unpack_into`), so always use the returned path. The archive may contain `folder` or only its content. If nothing is
+    found, DataError is raised, and `where` tells the user where to get the dataset.
     """
     if not source.is_dir():
         raise DataError(f"there is no folder {source} with the dataset; get it from {where}")
@@ -59,19 +72,33 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
     for name in archives:
         archive = source / name
         if archive.is_file():
-            _unpack(archive, target, folder)
-            return target
+            return _unpack(archive, folder)
     names = " nor ".join((f"a folder {folder}", *archives))
     raise DataError(f"{source} holds neither {names}; get it from {where}")
 
 
-def _unpack(archive: Path, target: Path, folder: str) -> None:
-    partial = temporary_path(archive)
+def _choose_destination(archive: Path) -> Path:
+    """Return the folder into which an archive is unpacked; an archive that was replaced gets a new folder."""
+    destination = _destination.get()
+    if destination is None:
+        return archive.parent
+    status = archive.stat()
+    identity = repr((str(archive.resolve()), status.st_size, status.st_mtime_ns))
+    return destination / f"{archive.name}-{hashlib.sha256(identity.encode()).hexdigest()[:8]}"
+
+
+def _unpack(archive: Path, folder: str) -> Path:
+    """Unpack an archive unless this was done before, and return `folder`, which appears only once it is complete."""
+    destination = _choose_destination(archive)
+    target = destination / folder
+    if target.is_dir():
+        return target
+    partial = temporary_path(destination / archive.name)
     try:
         # killed processes may have left many gigabytes of unpacked files
-        for abandoned in stale_temporary_files(archive.parent):
+        for abandoned in stale_temporary_files(destination):
             shutil.rmtree(abandoned, ignore_errors=True)
-        partial.mkdir()
+        partial.mkdir(parents=True)
         _extract(archive, partial)
         inner = partial / folder
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -79,9 +106,10 @@ def _unpack(archive: Path, target: Path, folder: str) -> None:
             content = inner if inner.is_dir() else partial
             content.rename(target)
     except (*_DAMAGE_ERRORS, OSError) as error:
-        raise DataError(_failure_message(archive, error)) from error
+        raise DataError(_failure_message(archive, destination, error)) from error
     finally:
         shutil.rmtree(partial, ignore_errors=True)  # after a successful rename, this folder no longer exists
+    return target
 
 
 def _extract(archive: Path, target: Path) -> None:
@@ -183,12 +211,12 @@ class _LimitedReader(io.RawIOBase):
         return self._file.tell()
 
 
-def _failure_message(archive: Path, error: Exception) -> str:
+def _failure_message(archive: Path, destination: Path, error: Exception) -> str:
     if isinstance(error, _RefusedError):
         return f"{archive} is refused: {error}; get the original archive from its owner"
     if isinstance(error, OSError) and error.errno is not None:
-        remedy = f"make {archive.parent} writable, with enough space, or unpack the archive yourself"
-        return f"{archive} cannot be unpacked in its folder ({error}); {remedy}"
+        remedy = "free some space, or set HARNESS_DATA to another folder"
+        return f"{archive} cannot be unpacked into {destination} ({error}); {remedy}"
     return f"{archive} is damaged or incomplete ({type(error).__name__}: {error}); fetch it again"
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,6 +14,8 @@ from numpy.typing import NDArray
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
+from harness.core.files import path_exists
+from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.matlab import read_matlab
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_balanced, hold_out_random
@@ -71,6 +72,21 @@ class DatasetFolder:
     root: Path
     facts: DatasetFacts
     where: str  # a text that says where to get the dataset
+    further_roots: tuple[Path, ...] = ()  # folders whose files count as part of `root`, such as unpacked archives
+
+    def with_unpacked(self, folder: str, archive: str) -> DatasetFolder:
+        """Return this dataset with its subfolder `folder`, which is unpacked from `archive` if it is missing."""
+        found = find_or_unpack(self.root, folder, (archive,), self.where)
+        if found in (self.root, self.root / folder):
+            return self
+        return replace(self, further_roots=(*self.further_roots, found.parent))
+
+    def locate(self, name: str) -> Path:
+        """Return the path of a file or subfolder of the dataset, which may not exist."""
+        return self._find_root(name) / name
+
+    def _find_root(self, name: str) -> Path:
+        return next((root for root in self.further_roots if path_exists(root / name)), self.root)
 
     def error(self, what: str) -> DataError:
         """Return an error that says what is wrong, and where to get the dataset again."""
@@ -78,7 +94,7 @@ class DatasetFolder:
 
     def read_lines(self, file: str) -> list[tuple[int, str]]:
         """Return the non-empty lines of a text file with their line numbers, which start at 1."""
-        path = self.root / file
+        path = self.locate(file)
         try:
             text = path.read_text(encoding="utf-8")
         except FileNotFoundError as error:
@@ -91,7 +107,7 @@ class DatasetFolder:
     def read_class_list(self, file: str) -> tuple[str, ...]:
         """Return the names of the classes in a file that lists one per line, after checking how many there are."""
         names = [line for _, line in self.read_lines(file)]
-        return self._require_class_count(names, f"{self.root / file} lists", "classes")
+        return self._require_class_count(names, f"{self.locate(file)} lists", "classes")
 
     def list_class_folders(self, folder: str = "") -> tuple[str, ...]:
         """Return the sorted names of the folders in `folder`, one for each class, after checking how many there are."""
@@ -110,7 +126,7 @@ class DatasetFolder:
         invalid. The first `header` lines are skipped.
         """
         numbers = {name: number for number, name in enumerate(classes)}
-        path = self.root / file
+        path = self.locate(file)
         rows = []
         for line_number, line in self.read_lines(file)[header:]:
             try:
@@ -132,12 +148,12 @@ class DatasetFolder:
         if invalid.size:
             label = numbers[invalid[0]] + first
             last = self.facts.classes - 1 + first
-            raise self.error(f"{self.root / file}, row {invalid[0]}: label {label} is not between {first} and {last}")
+            raise self.error(f"{self.locate(file)}, row {invalid[0]}: label {label} is not between {first} and {last}")
         return numbers
 
     def read_matlab_variable(self, file: str, variable: str) -> NDArray[Any]:
         """Return a variable of a MATLAB file as an array that has at least one axis."""
-        path = self.root / file
+        path = self.locate(file)
         if not path.is_file():
             raise self.error(f"{path} is missing")
         try:
@@ -155,7 +171,11 @@ class DatasetFolder:
         self._check_names(names)
         self._require_class_count(classes, f"{self.root} has", "classes")
         self.check_splits(splits)
-        return SourceDataset(names, labels, classes, splits, partial(read_image_file, self.root, names))
+
+        def read_image(number: int) -> bytes:
+            return read_image_file(self._find_root(names[number]), names, number)
+
+        return SourceDataset(names, labels, classes, splits, read_image)
 
     def check_counts(self, classes: int, splits: Mapping[str, Integers]) -> None:
         """Raise DataError if the number of classes or the size of a split is wrong.
@@ -184,8 +204,10 @@ class DatasetFolder:
         absent = []
         # list the files of each folder once, because looking up a million files one by one is slow
         for folder, folder_images in folders.items():
-            path = self.root / folder
-            there = set(os.listdir(path)) if path.is_dir() else set()
+            there: set[str] = set()
+            for root in (self.root, *self.further_roots):
+                if (root / folder).is_dir():
+                    there.update(os.listdir(root / folder))
             absent += [name for name in folder_images if name.rpartition("/")[2] not in there]
         if absent:
             raise self.error(f"{len(absent)} of {len(names)} images are missing in {self.root}: {_first_names(absent)}")

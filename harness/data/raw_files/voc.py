@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import hashlib
 import io
-import shutil
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,7 +17,6 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, ImageListing, concatenate_splits
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
@@ -41,33 +40,15 @@ TEST_ARCHIVE_NAME = "VOCtest_06-Nov-2007"
 
 def open_voc2007(source: Path, facts: DatasetFacts) -> tuple[DatasetFolder, ImageListing]:
     root = find_or_unpack(source, VOC2007_FOLDER, ("VOCtrainval_06-Nov-2007.tar",), VOC_WHERE)
-    _merge_test_archive(source, root)
     folder = DatasetFolder(root, facts, VOC_WHERE)
+    if not (root / "ImageSets/Main/test.txt").is_file():  # the test split has a separate archive with the same folders
+        test = find_or_unpack(source, TEST_ARCHIVE_NAME, (f"{TEST_ARCHIVE_NAME}.tar",), VOC_WHERE)
+        folder = replace(folder, further_roots=(test / VOC2007_FOLDER,))
     parts = {
         split: unlabelled_rows(read_image_ids(folder, f"ImageSets/Main/{name}.txt"))
         for split, name in OFFICIAL_SPLITS.items()
     }
     return folder, concatenate_splits(parts)
-
-
-def _merge_test_archive(source: Path, root: Path) -> None:
-    """Unpack the archive of the test split, and move its files into the folder of the other splits.
-
-    The list of test images is moved last, so its presence shows that all files have been moved.
-    """
-    last = Path("ImageSets/Main/test.txt")
-    if (root / last).is_file():
-        return
-    unpacked = find_or_unpack(source, TEST_ARCHIVE_NAME, (f"{TEST_ARCHIVE_NAME}.tar",), VOC_WHERE)
-    inner = unpacked / VOC2007_FOLDER
-    files = [path.relative_to(inner) for path in inner.rglob("*") if path.is_file()]
-    try:
-        for file in sorted(files, key=lambda file: file == last):
-            (root / file).parent.mkdir(parents=True, exist_ok=True)
-            (inner / file).replace(root / file)
-        shutil.rmtree(unpacked)
-    except OSError as error:
-        raise DataError(f"{inner} cannot be moved into {root} ({error}); move it there yourself") from error
 
 
 def read_image_ids(folder: DatasetFolder, file: str) -> list[str]:

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
@@ -33,11 +32,10 @@ TEST_ANNOTATIONS = "cars_test_annos_withlabels.mat"
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits, with some training images held out at random for validation."""
-    root = dataset_root(source, "stanford_cars")
-    find_or_unpack(root, "devkit", ("car_devkit.tgz",), WHERE)
-    find_or_unpack(root, "cars_train", ("cars_train.tgz",), WHERE)
-    find_or_unpack(root, "cars_test", ("cars_test.tgz",), WHERE)
-    folder = DatasetFolder(root, facts, WHERE)
+    folder = DatasetFolder(dataset_root(source, "stanford_cars"), facts, WHERE)
+    folder = folder.with_unpacked("devkit", "car_devkit.tgz")
+    folder = folder.with_unpacked("cars_train", "cars_train.tgz")
+    folder = folder.with_unpacked("cars_test", "cars_test.tgz")
     classes = tuple(str(name) for name in folder.read_matlab_variable("devkit/cars_meta.mat", "class_names"))
     listing = concatenate_splits(
         {
@@ -72,7 +70,7 @@ def _read_annotations(folder: DatasetFolder, file: str, part: str) -> list[tuple
     annotations = folder.read_matlab_variable(file, "annotations")
     if "class" not in (annotations.dtype.names or ()):
         # the official development kit contains a list of test images without classes, which cannot be used
-        raise folder.error(f"{folder.root / file} holds no classes")
+        raise folder.error(f"{folder.locate(file)} holds no classes")
     labels = folder.to_class_numbers(file, (int(row["class"]) for row in annotations), first=1)
     names = [f"{part}/{row['fname']}" for row in annotations]
     return list(zip(names, labels.tolist(), strict=True))

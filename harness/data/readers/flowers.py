@@ -6,7 +6,6 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
@@ -29,8 +28,7 @@ OFFICIAL_SPLITS = {"train": "trnid", "valid": "valid", "test": "tstid"}
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official images and splits; the classes have only numbers, because the files contain no names."""
     root = dataset_root(source, "flowers-102")
-    find_or_unpack(root, "jpg", ("102flowers.tgz",), WHERE)
-    folder = DatasetFolder(root, facts, WHERE)
+    folder = DatasetFolder(root, facts, WHERE).with_unpacked("jpg", "102flowers.tgz")
     stated = folder.read_matlab_variable("imagelabels.mat", "labels")
     labels = folder.to_class_numbers("imagelabels.mat", stated, first=1)
     parts = {}

@@ -19,7 +19,7 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.archives import TarReader, find_or_unpack, list_members
+from harness.data.raw_files.archives import TarReader, list_members
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
@@ -177,7 +177,7 @@ def _read_kaggle_classes(folder: DatasetFolder, files: Sequence[str]) -> list[st
 
 def _read_devkit_classes(folder: DatasetFolder, files: Sequence[str]) -> list[str]:
     """Return the class of each image from the official list, which has a line for each of them and no names."""
-    find_or_unpack(folder.root, DEVKIT, (f"{DEVKIT}.tar.gz",), WHERE)
+    folder = folder.with_unpacked(DEVKIT, f"{DEVKIT}.tar.gz")
     wnids = {
         str(int(row["ILSVRC2012_ID"])): str(row["WNID"])
         for row in folder.read_matlab_variable(f"{DEVKIT}/data/meta.mat", "synsets")
@@ -188,7 +188,7 @@ def _read_devkit_classes(folder: DatasetFolder, files: Sequence[str]) -> list[st
         raise folder.error(f"there are {len(files)} validation images, but {truth} has the classes of {len(lines)}")
     for place, line in lines:
         if line not in wnids:
-            raise folder.error(f"{folder.root / truth}, line {place}: {line!r} is not a class number")
+            raise folder.error(f"{folder.locate(truth)}, line {place}: {line!r} is not a class number")
     return [wnids[line] for _, line in lines]
 
 

@@ -50,7 +50,10 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     if not is_sharded:
         root = find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE)
     folder = DatasetFolder(root, facts, WHERE)
-    list_frames = _unpack_shards if is_sharded else _list_frames
+    if is_sharded:
+        for shard in (*_find_shards(folder, "train"), *_find_shards(folder, "val")):
+            folder = folder.with_unpacked(shard.stem, shard.name)
+    list_frames = _list_sharded_frames if is_sharded else _list_frames
     listing = concatenate_splits({"train": list_frames(folder, "train"), "test": list_frames(folder, "val")})
     names = [path.partition("/")[2] if is_sharded else path for path in listing.names]
     splits = hold_out_valid(listing._replace(names=names), facts, "nyu-depth")
@@ -82,18 +85,21 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
             file["depth"] = depth
 
 
-def _unpack_shards(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
-    """Unpack each archive of `part` into a folder of its own; return the images in the order of the whole archive."""
+def _find_shards(folder: DatasetFolder, part: str) -> list[Path]:
+    return sorted(folder.root.glob(f"{part}-*.tar"))
+
+
+def _list_sharded_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
+    """Return the images of `part`, which has a folder for each shard, in the order of the whole archive."""
     frames = []
-    for shard in sorted(folder.root.glob(f"{part}-*.tar")):
-        find_or_unpack(folder.root, shard.stem, (shard.name,), WHERE)
+    for shard in _find_shards(folder, part):
         frames += _list_frames(folder, f"{shard.stem}/{part}")
     return sorted(frames, key=lambda frame: frame[0].split("/")[1:])
 
 
 def _list_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
     """Return all images in the folder `part`, each with the class number -1, because these images have no classes."""
-    root = folder.root / part
+    root = folder.locate(part)
     if not root.is_dir():
         raise folder.error(f"the folder {root} is missing")
     scenes = sorted(scene.name for scene in os.scandir(root) if scene.is_dir())
@@ -107,14 +113,14 @@ def _list_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
 def _read_image(folder: DatasetFolder, names: Sequence[str], number: int) -> NDArray[np.uint8]:
     rgb = _read_array(folder, names[number], "rgb")
     if rgb.ndim != 3 or rgb.shape[0] != 3 or rgb.dtype != np.uint8:
-        raise DataError(f"rgb in {folder.root / names[number]} is {rgb.dtype} {rgb.shape}, not uint8 (3, ., .)")
+        raise DataError(f"rgb in {folder.locate(names[number])} is {rgb.dtype} {rgb.shape}, not uint8 (3, ., .)")
     return np.ascontiguousarray(rgb.transpose(1, 2, 0))
 
 
 def _read_depth(folder: DatasetFolder, names: Sequence[str], number: int) -> bytes:
     depth = _read_array(folder, names[number], "depth")
     if depth.ndim != 2 or depth.dtype.kind != "f":  # depths stored as whole numbers would be in millimetres
-        raise DataError(f"depth in {folder.root / names[number]} is {depth.dtype} {depth.shape}, not float (., .)")
+        raise DataError(f"depth in {folder.locate(names[number])} is {depth.dtype} {depth.shape}, not float (., .)")
     return encode_depth(depth.astype(np.float32))
 
 
@@ -122,7 +128,7 @@ def _read_array(folder: DatasetFolder, name: str, field: str) -> NDArray[Any]:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     try:
-        with h5py.File(folder.root / name) as file:
+        with h5py.File(folder.locate(name)) as file:
             return np.asarray(open_array(file, field))
     except (OSError, KeyError, ValueError, RuntimeError) as error:
-        raise DataError(f"{field} in {folder.root / name} cannot be read ({error})") from error
+        raise DataError(f"{field} in {folder.locate(name)} cannot be read ({error})") from error

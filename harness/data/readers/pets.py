@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
@@ -32,10 +31,9 @@ CAT_BREEDS = ("Abyssinian", "Egyptian_Mau", "Russian_Blue")
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    root = dataset_root(source, "oxford-iiit-pet")
+    folder = DatasetFolder(dataset_root(source, "oxford-iiit-pet"), facts, WHERE)
     for part in ("images", "annotations"):
-        find_or_unpack(root, part, (f"{part}.tar.gz",), WHERE)
-    folder = DatasetFolder(root, facts, WHERE)
+        folder = folder.with_unpacked(part, f"{part}.tar.gz")
     numbers = [str(number) for number in range(1, facts.classes + 1)]
     listing = concatenate_splits(
         {

@@ -39,7 +39,10 @@ COPIES = {"large": ("the large copy", "places365"), "256": ("the copy of 256 x 2
 def read(source: Path, facts: DatasetFacts, size: str = "large") -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     root = dataset_root(source, "places365")
-    train_images, test_images = _find_image_folders(root, size)
+    train_images, test_images = _name_image_folders(root, size)
+    images = DatasetFolder(root, facts, WHERE)
+    images = images.with_unpacked(train_images, TRAIN_ARCHIVES[size])
+    images = images.with_unpacked(test_images, f"{test_images}.tar")
     lists = DatasetFolder(_find_list_folder(root), facts, WHERE)
     classes = _read_class_names(lists)
     numbers = [str(number) for number in range(facts.classes)]
@@ -49,7 +52,7 @@ def read(source: Path, facts: DatasetFacts, size: str = "large") -> SourceDatase
     splits = hold_out_valid(listing, facts, "places365")
     folders = [train_images] * len(listing.splits["train"]) + [test_images] * len(listing.splits["test"])
     paths = [f"{folder}/{name}" for folder, name in zip(folders, listing.names, strict=True)]
-    dataset = DatasetFolder(root, facts, WHERE).to_source_dataset(listing._replace(names=paths), classes, splits)
+    dataset = images.to_source_dataset(listing._replace(names=paths), classes, splits)
     return replace(dataset, names=listing.names)
 
 
@@ -72,8 +75,8 @@ def write_stand_in(target: Path, facts: DatasetFacts, size: str = "large") -> No
     write_file(target / "places365/categories_places365.txt", categories)
 
 
-def _find_image_folders(root: Path, size: str) -> tuple[str, str]:
-    """Return the folders of the training and validation images of one size, after unpacking them if necessary."""
+def _name_image_folders(root: Path, size: str) -> tuple[str, str]:
+    """Return the names of the folders with the training and validation images of one size."""
     held = [each for each in TRAIN_ARCHIVES if _holds_training_images(root, each)]
     if held and size not in held:
         copy, dataset = COPIES[held[0]]
@@ -81,8 +84,6 @@ def _find_image_folders(root: Path, size: str) -> tuple[str, str]:
         raise DataError(f"{root} holds only {copy} of Places365, which gives other results", remedy)
     unpacked, renamed = _train_folder_names(size)
     train = renamed if (root / renamed).is_dir() else unpacked
-    find_or_unpack(root, train, (TRAIN_ARCHIVES[size],), WHERE)
-    find_or_unpack(root, f"val_{size}", (f"val_{size}.tar",), WHERE)
     return train, f"val_{size}"
 
 

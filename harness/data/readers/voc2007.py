@@ -67,10 +67,10 @@ def _read_flags(folder: DatasetFolder, split: str, classes: Sequence[str]) -> ND
         for place, line in folder.read_lines(file):
             image, _, flag = line.partition(" ")
             if flag.strip() not in FLAGS:
-                raise folder.error(f"{folder.root / file}, line {place}: {line!r} is not an image name and 1, 0 or -1")
+                raise folder.error(f"{folder.locate(file)}, line {place}: {line!r} is not an image name and 1, 0 or -1")
             flags[image] = FLAGS[flag.strip()]
         absent = [image for image in images if image not in flags]
         if absent:
-            raise folder.error(f"{folder.root / file} lacks {len(absent)} images of the split, such as {absent[0]}")
+            raise folder.error(f"{folder.locate(file)} lacks {len(absent)} images of the split, such as {absent[0]}")
         columns.append([flags[image] for image in images])
     return np.array(columns, dtype=np.int8).T

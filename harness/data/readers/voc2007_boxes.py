@@ -12,6 +12,7 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.files import read_file
+from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.voc import CLASSES, VOC2007_FOLDER, VOC_WHERE, open_voc2007, write_voc2007
 from harness.data.readers import voc2007
 from harness.data.storage.source import SourceDataset
@@ -31,7 +32,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     classes = CLASSES[: facts.classes]
     dataset = folder.to_source_dataset(listing, classes, listing.splits)
     annotations = [f"Annotations/{Path(name).stem}.xml" for name in listing.names]
-    target = partial(_read_boxes, folder.root, annotations, classes)
+    target = partial(_read_boxes, folder, annotations, classes)
     return replace(dataset, target=target, target_file=annotations.__getitem__)
 
 
@@ -40,8 +41,8 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     write_voc2007(target / VOC2007_FOLDER, facts)
 
 
-def _read_boxes(root: Path, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:
-    path = root / files[number]
+def _read_boxes(folder: DatasetFolder, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:
+    path = folder.locate(files[number])
     try:
         parser = ElementTree.XMLParser(target=_NoDoctypeBuilder())  # noqa: S314  # the builder rejects entities
         parser.feed(read_file(path))

@@ -6,6 +6,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +24,7 @@ from harness.data.readers import imagenet100
 from harness.data.readers.imagenet import STAND_IN_WNIDS, read, write_stand_in
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import dataset_facts
+from tests.support.datasets import list_modification_times, shrink_dataset
 from tests.support.imagenet_parquet import write_stand_in_parquet
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
@@ -161,6 +163,28 @@ def test_the_original_archives_are_read_directly(tree: Path, tars: Path) -> None
     assert sorted(path.name for path in tars.iterdir() if path.is_dir()) == ["ILSVRC2012_devkit_t12"]
     assert source.read_order is not None
     assert sorted(source.read_order.tolist()) == list(range(200))
+
+
+@pytest.fixture
+def read_only_tars(tars: Path) -> Iterator[Path]:
+    """Mount the folder of the archives read-only, which even root cannot override."""
+    if subprocess.run(["mount", "--bind", "-o", "ro", tars, tars], check=False).returncode != 0:
+        pytest.skip("only root may mount a folder")
+    yield tars
+    subprocess.run(["umount", "--lazy", tars], check=True)  # the reader may still have the archives open
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", ["tars", "read_only_tars"])
+def test_preparing_leaves_the_original_archives_unchanged(
+    layout: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    source = request.getfixturevalue(layout)
+    shrink_dataset(monkeypatch, "imagenet")
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    before = list_modification_times(source)
+    assert main(["prepare", "imagenet", "--source", str(source)]) == 0
+    assert list_modification_times(source) == before
 
 
 @pytest.mark.slow

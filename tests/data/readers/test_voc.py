@@ -101,7 +101,7 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
 
 @pytest.fixture
 def archives(made: Path, tmp_path: Path) -> Path:
-    """Return a folder with the two archives of VOC 2007, which have to be unpacked into the same folder."""
+    """Return a folder with the two archives of VOC 2007, which contain the same folders."""
     tests = {*images(voc2007_boxes.read(made, BOXES), "test")}
     target = tmp_path / "archives"
     target.mkdir()
@@ -114,32 +114,13 @@ def archives(made: Path, tmp_path: Path) -> Path:
 
 
 @pytest.mark.slow
-def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -> None:
+def test_the_two_archives_are_read_as_one_folder(made: Path, archives: Path) -> None:
     expected = voc2007_boxes.read(made, BOXES)
     source = voc2007_boxes.read(archives, BOXES)
     assert source.names == expected.names
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
-    assert voc2007.read(archives / "VOCdevkit/VOC2007", LABELS).names == expected.names
-    assert not (archives / "VOCtest_06-Nov-2007").exists()
-
-
-@pytest.mark.slow
-def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    replace = Path.replace
-    left = iter(range(20))
-
-    def full(path: Path, target: Path) -> Path:
-        if next(left, None) is None:
-            raise OSError("no space left")
-        return replace(path, target)
-
-    monkeypatch.setattr(Path, "replace", full)
-    with raises_naming(DataError, "no space left"):
-        voc2007_boxes.read(archives, BOXES)
-    monkeypatch.undo()
-    expected = voc2007_boxes.read(made, BOXES)
-    source = voc2007_boxes.read(archives, BOXES)
-    assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
+    assert voc2007.read(archives, LABELS).names == expected.names
+    assert voc2007.read(made / "VOCdevkit/VOC2007", LABELS).names == expected.names
 
 
 @pytest.mark.slow
