@@ -108,7 +108,7 @@ def prepare_dataset(
     manifest = _existing_manifest(name, directory, say)
     if manifest:
         return manifest
-    require_source_folder(name, source)
+    require_source_folder(name, source, directory)
     with lock_dataset(name, directory, say) as staging:
         manifest = _existing_manifest(name, directory, say)
         if manifest:
@@ -188,8 +188,8 @@ def _existing_manifest(name: str, directory: Path, say: Say) -> Manifest | None:
     return manifest
 
 
-def require_source_folder(name: str, source: Path | None) -> None:
-    """Raise DataError if the original files are missing.
+def require_source_folder(name: str, source: Path | None, directory: Path) -> None:
+    """Raise DataError if the original files are missing, or if the prepared dataset would replace them.
 
     The error says which files are needed and where to get them.
     """
@@ -204,6 +204,10 @@ def require_source_folder(name: str, source: Path | None) -> None:
         raise DataError(f"{name} ({reader.TITLE}) is prepared from the original files: use {options}, {wanted}")
     if not source.is_dir():
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
+    final = directory / name
+    if final.exists() and (source.samefile(directory) or source.resolve().is_relative_to(final.resolve())):
+        problem = f"the prepared dataset would replace {final}, which may hold the original files in {source}"
+        raise DataError(problem, "set HARNESS_DATA to another folder, or move the original files")
 
 
 def _convert_and_install(

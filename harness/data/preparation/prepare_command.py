@@ -105,7 +105,7 @@ def check_sources(
     elif _is_prepared(name, directory):
         return bool(options.lists)
     elif not is_downloaded:
-        require_source_folder(name, options.source)
+        require_source_folder(name, options.source, directory)
     say(f"to do: the {images} images of {name}, in {directory}")
     return True
 

@@ -13,11 +13,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.core.errors import DataError
 from harness.data.preparation import convert
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.raw_files import archives
 from harness.specs.datasets import STAND_IN_SUFFIX, find_reader, original_facts
 from tests.support.datasets import list_modification_times, shrink_dataset
+from tests.support.messages import raises_naming
 
 pytestmark = pytest.mark.slow
 
@@ -131,3 +133,14 @@ def test_a_resumed_preparation_unpacks_only_a_replaced_archive_again(
     prepare_dataset("dtd", tmp_path / "data", print, source=source)
     assert extract.called == is_replaced
     assert os.listdir(tmp_path / "data") == ["dtd"]
+
+
+@pytest.mark.parametrize("place", ["data", "data/dtd", "data/dtd/raw"])
+def test_a_prepared_dataset_does_not_replace_its_source(
+    place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = _write_source("dtd", tmp_path / place, monkeypatch)
+    before = list_modification_times(source)
+    with raises_naming(DataError, tmp_path / "data/dtd", "HARNESS_DATA"):
+        prepare_dataset("dtd", tmp_path / "data", print, source=source)
+    assert list_modification_times(source) == before
