@@ -1,5 +1,6 @@
 # One table, on a Ray cluster that KubeRay removes at the end. Apply namespace.yaml first, and fill in the command
 # (entrypoint), the image and the number of nodes (replicas). If the cluster dies, a new one resumes from the checkpoints.
+# Name the image by its digest (NAME@sha256:...), or a retry may pull other code and apply --redo-changed to finished runs.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata: {name: table5b, namespace: byol}

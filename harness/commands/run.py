@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from argparse import ArgumentParser
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,9 +16,11 @@ from harness.commands.output import confirm, print_lines
 from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.errors import ConfigError
-from harness.core.text import print_line
+from harness.core.text import print_line, print_notice
 from harness.study.job import open_job, write_job
+from harness.study.running import retire_changed_runs
 from harness.study.study import RunsFailedError, Study
+from harness.tracking.cleanup import restore_runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -40,9 +44,11 @@ def run(verb: str, debug: bool, redo_changed: bool, yes: bool, job: Path | None,
 
 
 def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
-    redo: bool | Callable[[], bool] = redo_changed
-    if redo_changed and not yes:
-        redo = partial(confirm, "Repeat them? [y/N] ")
+    # the code may have changed again since the first start, and the user has not agreed to repeat further runs
+    if redo_changed and os.environ.get("SLURM_RESTART_COUNT", "0") != "0":
+        print_notice("--redo-changed is ignored because this job was requeued; submit a new job to repeat more runs")
+        redo_changed = False
+    redo: bool | Callable[[], bool] = partial(_confirm_redo, yes) if redo_changed else False
     try:
         print_lines(study.run(debug=debug, redo_changed=redo).lines)
     except RunsFailedError as error:
@@ -51,30 +57,42 @@ def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
     return 0
 
 
+def _confirm_redo(yes: bool) -> bool:
+    return yes or confirm("Repeat them? [y/N] ")
+
+
 def check_job(
     gpus: dict[str, Any], words: list[str], /, verb: str, redo_changed: bool, yes: bool, **arguments: Any
 ) -> JobCommand | None:
-    """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables."""
-    if redo_changed and not yes:
-        raise ConfigError("--redo-changed: a job cannot ask before it repeats runs", "add --yes")
+    """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables.
+
+    `--redo-changed` retires its runs here, so the job only finds them missing, however often it is requeued.
+    """
     if arguments.pop("debug"):
         raise ConfigError("--debug needs a terminal, which a job has not", "leave out --debug or --submit")
     if arguments.pop("job"):  # it was checked when it was first submitted
+        if redo_changed:
+            raise ConfigError("--job: its runs were chosen at its submission", "leave out --redo-changed")
         return JobCommand(words)
     study = _select_study(verb, arguments)
     estimate = study.check(**gpus)
-    if not (estimate.todo or estimate.later_runs or redo_changed):
-        print_lines(study.run().lines)
-        return None
-    print_cost(estimate)
-    folder = write_job(study.selection, study.site.home)
-    options = ["--redo-changed", "--yes"] if redo_changed else []
-    return JobCommand(
-        ["run", "--job", str(folder), *options],
-        needs_gpus=estimate.needs_gpus,
-        on_accepted=partial(study.save, estimate.plan),
-        on_refused=partial(shutil.rmtree, folder),
-    )
+    with ExitStack() as undo:
+        if redo_changed:
+            retired = retire_changed_runs(estimate.plan, study.site, print_line, partial(_confirm_redo, yes))
+            undo.callback(restore_runs, study.site.runs, retired)
+            estimate = study.check(**gpus)
+        if not (estimate.todo or estimate.later_runs):
+            print_lines(study.run().lines)
+            return None
+        print_cost(estimate)
+        folder = write_job(study.selection, study.site.home)
+        undo.callback(shutil.rmtree, folder)
+        return JobCommand(
+            ["run", "--job", str(folder)],
+            needs_gpus=estimate.needs_gpus,
+            on_accepted=partial(study.save, estimate.plan),
+            on_refused=undo.pop_all().close,
+        )
 
 
 def _select_study(verb: str, arguments: dict[str, Any]) -> Study:

@@ -263,15 +263,16 @@ def _has_packages(sha256: str) -> bool:
     return has_packages(METHOD_SOURCES[sha256])
 
 
-def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
-    """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
+def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
+    """Say what it costs to repeat the runs whose code has changed; retire them if confirmed, and return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
     again = [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]
     if not again:
-        return
+        return set()
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
     say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")
     if not confirm():
         raise ConfigError("nothing was retired or repeated", "--yes does it without asking")
     retire_runs(site.runs, changed, "its code has changed since then")  # with their evaluations
     say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")
+    return changed

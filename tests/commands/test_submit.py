@@ -7,14 +7,18 @@ import os
 import shlex
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from harness.cli import main
+from harness.config.expand import expand_table
+from harness.launch.site import read_site
 from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
 from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm
+from tests.support.written_runs import TOP1, write_run
 
 SITE = {"nodes": "4", "gpus-per-node": "8", "cpus-per-gpu": "12", "mem-per-gpu": "48G"}
 
@@ -77,7 +81,7 @@ def test_the_job_gets_the_command(
         ("run 5x --submit", "5x"),
         ("run 5b --set optimizer.lr=1 --submit", "base_lr"),
         ("run 5b --profile imagenet --submit", "harness prepare imagenet"),
-        ("run 5b --redo-changed --submit", "--yes"),
+        ("run --job earlier --redo-changed --yes --submit", "--redo-changed"),
         ("run 5b --nodes 2", "--nodes"),
         ("run 5b --submit --sbatch=-N2", "-N2"),
         ("run 5b --submit --partition mian", "invalid partition"),
@@ -123,6 +127,72 @@ def test_a_job_without_cores_is_pointed_out(
 ) -> None:
     assert main(["prepare", "digits", "--submit", f"--sbatch={cores}"]) == 0
     assert (len(capsys.readouterr().err.splitlines()), queued.exists()) == (warnings, True)
+
+
+REDO = ["run", "5b", "--seeds=1", "--cell=byol", "--redo-changed"]
+OTHER_CODE = "0" * 16
+
+
+def finish_runs(encoder_code: str, evaluation_code: str) -> None:
+    """Write the records of the two runs of REDO; a run without a code digest counts as current."""
+    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    write_run(read_site().runs, replicate.encoder, code=encoder_code)
+    write_run(read_site().runs, replicate.evaluation, code=evaluation_code, results={TOP1: 90.0})
+
+
+def read_states() -> dict[str, str]:
+    runs = read_site().runs
+    return {record.kind: record.state for record in runs.read_all(runs.keys()).values()}
+
+
+@pytest.fixture
+def execute(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Skip the training and the report; return the mock that gets the plan in place of Ray."""
+    mock = Mock(return_value=[])
+    monkeypatch.setattr("harness.study.study.execute_missing", mock)
+    monkeypatch.setattr("harness.study.study.Study.report", lambda _: Mock(lines=[], tables={}))
+    return mock
+
+
+@pytest.mark.slow
+def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(queued: Path, execute: Mock) -> None:
+    finish_runs("", OTHER_CODE)
+    assert main([*REDO, "--yes", "--submit"]) == 0
+    arguments, _ = json.loads(queued.read_text())
+    job = arguments[arguments.index("harness") + 1 :]
+    assert main(job) == 0
+    assert [run.kind for run in execute.call_args.args[0].missing] == ["linear"]
+
+    finish_runs(OTHER_CODE, OTHER_CODE)  # the code changes again, and the job is requeued
+    assert main(job) == 0
+    assert read_states() == {"pretrain": "done", "linear": "done"}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("queued", "execute")
+@pytest.mark.parametrize(("restarts", "state"), [("0", "retired"), ("1", "done")])
+def test_a_custom_job_script_redoes_runs_only_at_its_first_start(
+    restarts: str, state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SLURM_RESTART_COUNT", restarts)
+    finish_runs(OTHER_CODE, OTHER_CODE)
+    assert main([*REDO, "--yes"]) == 0
+    assert read_states() == {"pretrain": state, "linear": state}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [[], ["--yes", "--partition=mian"]], ids=["not confirmed", "refused by sbatch"])
+def test_no_run_stays_retired_if_no_job_is_queued(queued: Path, options: list[str]) -> None:
+    finish_runs(OTHER_CODE, OTHER_CODE)
+    assert (main([*REDO, *options, "--submit"]), queued.exists()) == (2, False)
+    assert read_states() == {"pretrain": "done", "linear": "done"}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("execute")
+def test_redoing_needs_no_job_if_no_code_has_changed(queued: Path) -> None:
+    finish_runs("", "")
+    assert (main([*REDO, "--yes", "--submit"]), queued.exists()) == (0, False)
 
 
 def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
