@@ -1,8 +1,9 @@
 """Check once that compiled code gives the numbers of plain torch, and let runs read the verdict.
 
 A command calls `check_compilation` before its runs. The check builds a run's network in one process, and compares both
-variants on a small batch of noise; so it needs neither the dataset nor a trained encoder. Its verdict is a file in
-HARNESS_HOME, which holds for all runs with the same compiled code (compiled_runs.py), type of GPU and version of torch.
+variants on a small batch of noise; so it needs neither the dataset nor a trained encoder. It compares the compiled
+colour augmentation in the same way. Its verdict is a file in HARNESS_HOME, which holds for all runs with the same
+compiled code (compiled_runs.py), type of GPU and version of torch.
 """
 
 from __future__ import annotations
@@ -14,12 +15,15 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
 from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
 from harness.core.errors import ConfigError, UserError, describe_error
 from harness.core.files import shared_path_exists, write_json
+from harness.data.augmentation.augment import make_views_torch
+from harness.data.augmentation.random_params import JITTER_ORDERS, ViewParams, crop_flip_view, draw_view_params
 from harness.evaluation.end_to_end import NetworkMethod
 from harness.evaluation.running import import_runner
 from harness.execution.compiled_runs import (
@@ -47,6 +51,7 @@ from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
+CHECK_VERSION = 2  # raise it when the check compares more, so that older verdicts are not trusted
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
 EVALUATION_IMAGES = 8  # in a batch; those of a segmentation are large
 CLASSES = 10  # no classifier is compiled, so any number serves
@@ -54,7 +59,7 @@ LEAST_UPDATES_IN_EPOCH = 16  # so that the compared updates from the middle of a
 
 
 def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | None]:
-    """Return whether a run compiles its networks, and a note if it is slower than it could be.
+    """Return whether a run compiles its networks and augmentation, and a note if it is slower than it could be.
 
     All processes of a run call this function together, and get the same answer.
     """
@@ -98,6 +103,7 @@ def check_compilation(key: str, context: RunContext) -> str | None:
         try:
             with explain_compiler_failure():
                 differences = _compare(key, spec, context)
+                differences["colour augmentation"] = _compare_colours(spec, device)
         except UserError:
             raise
         except Exception as error:  # such as a full GPU; it says nothing about the compiler's numbers
@@ -114,7 +120,7 @@ def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
     """Return everything on which a verdict depends."""
     encoder = read_spec(RunsFolder(Path(context.runs)), spec.subject) if isinstance(spec, EvaluationSpec) else spec
     machine = {"device": device_name(torch.device(context.device)), "torch": torch.__version__}
-    return describe_compiled_code(spec, encoder) | machine
+    return describe_compiled_code(spec, encoder) | machine | {"version": CHECK_VERSION}
 
 
 def _verdict_file(spec: RunSpec, context: RunContext) -> Path:
@@ -165,6 +171,38 @@ def _compare(key: str, spec: RunSpec, context: RunContext) -> compilation.Differ
         compilation.damp_residuals(encoder)
         _fit_running_statistics(encoder, noise)
     return compilation.compare_frozen_encoder(encoder, noise, precision)
+
+
+def _compare_colours(spec: RunSpec, device: torch.device) -> float:
+    """Return the largest difference between a pixel's compiled and plain colour augmentation, at each image size."""
+    params = _draw_colour_params()
+    dtype = parameter_dtype(run_precision(spec))
+    augment = partial(make_views_torch, params=params, mean=(0.0, 0.0, 0.0), std=(1.0, 1.0, 1.0), dtype=dtype)
+    differences = []
+    for height, width in dict.fromkeys(spec.image_shapes):
+        crops = _draw_crops(len(params.order), height, width).to(device)
+        with torch.compiler.set_stance("force_eager"):
+            expected = augment(crops)
+        differences.append((augment(crops) - expected).abs().max())
+    return float(torch.stack(differences).max())
+
+
+def _draw_colour_params() -> ViewParams:
+    """Draw BYOL's colour augmentation for a batch with one image for each order of the jitter's operations."""
+    plain = crop_flip_view((1.0, 1.0), flip=0.0)
+    view = replace(plain, jitter=0.8, brightness=0.4, contrast=0.4, saturation=0.2, hue=0.1, grayscale=0.2)
+    index = np.arange(len(JITTER_ORDERS))
+    params = draw_view_params(view, seed=0, epoch=np.zeros_like(index), index=index, view_number=0, height=1, width=1)
+    return replace(params, order=JITTER_ORDERS)
+
+
+def _draw_crops(images: int, height: int, width: int) -> Tensor:
+    """Return noise in place of a batch of crops."""
+    generator = torch.Generator().manual_seed(0)
+    noise = torch.rand(images, height, width, 3, generator=generator)
+    noise *= torch.rand(images, 1, 1, 3, generator=generator)  # the contrast must use each channel's own mean
+    noise[:, 0] = 0  # hue and saturation are undefined for black, and must not become NaN
+    return (255 * noise).to(torch.uint8)
 
 
 def _build_pretraining(key: str, spec: PretrainSpec, runs: RunsFolder, device: torch.device) -> TrainingState:

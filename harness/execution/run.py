@@ -130,8 +130,8 @@ def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> It
     first = group[0]
     device = torch.device(context.device)
     prepare_device(run_precision(first.spec), device)
-    if is_accelerator(device):  # an accelerator also compiles the colour operations
-        torch.compiler.set_stance("force_eager" if context.compiles is False else "default")
+    if is_accelerator(device):  # it also compiles the colour augmentation, which needs the same verdict
+        torch.compiler.set_stance("default" if first.compiles else "force_eager")
     world, _ = world_and_rank()
     if context.scratch and world > 1:
         copy_on_every_node(first.dataset, first.training_spec.training_split)

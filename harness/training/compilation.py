@@ -54,6 +54,7 @@ ROUNDING_TOLERANCES: dict[Precision, float] = {
 SUMMED_QUANTITIES = ("loss", "length of the gradient", "running statistics")
 SUM_TOLERANCE_FACTOR = 0.2
 TENSOR_TOLERANCE = 0.1  # relative to the tensor's length; a wrong sign gives 2, and a missing gradient 1
+COLOUR_TOLERANCE = 2e-3  # for any pixel, in any precision; this is half of one of the 255 levels of a channel
 # The gradient of a bias in front of a batch norm is 0, apart from rounding. The entries of a tensor therefore count as
 # at least this fraction of a typical entry of the whole gradient.
 LEAST_RELATIVE_SIZE = 1e-3
@@ -199,6 +200,8 @@ def find_faults(differences: Differences, precision: Precision) -> Differences:
             tolerance *= SUM_TOLERANCE_FACTOR
         if name == "worst tensor":
             tolerance = TENSOR_TOLERANCE
+        if name == "colour augmentation":
+            tolerance = COLOUR_TOLERANCE
         if not difference <= tolerance:
             faults[name] = difference
     return faults

@@ -11,16 +11,18 @@ from unittest.mock import Mock, patch
 
 import pytest
 import torch
-from torch import nn
+from torch import Tensor, nn
+from torch.fx import GraphModule
 
 from harness.config.expand import expand_table
 from harness.core import devices
 from harness.core.errors import ConfigError
+from harness.core.files import write_json
 from harness.data.augmentation import augment
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import compile_check
 from harness.execution.compile_check import check_compilation, decide_compilation
-from harness.execution.compiled_runs import list_runs_to_check
+from harness.execution.compiled_runs import describe_compiled_code, list_runs_to_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import Stem
@@ -197,6 +199,57 @@ def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
         check(write_spec(runs, tiny[0]), place)
     assert list_verdicts(runs) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        pytest.param(None, id="correct"),
+        pytest.param(lambda x: x + 1 / 255, id="one level too bright"),
+        pytest.param(lambda x: x.index_fill(0, torch.tensor([5]), torch.nan), id="one image is NaN"),
+    ],
+)
+def test_wrongly_compiled_colours_are_found(
+    mistake: Callable[[Tensor], Tensor] | None,
+    runs: RunsFolder,
+    place: RunContext,
+    tiny: Tiny,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def compile_wrongly(graph: GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
+        return lambda *inputs: tuple(map(mistake, graph.forward(*inputs)))
+
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
+    keys = [write_spec(runs, spec) for spec in tiny]  # a linear probe can have colour jitter too
+    with use_compiler(compile_wrongly if mistake else compile_correctly):
+        notes = [check_compilation(key, place) for key in keys]
+    assert [note is None for note in notes] == [mistake is None] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
+def test_colours_are_not_compiled_without_a_good_verdict(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.execution.run.is_accelerator", lambda _device: True)
+    monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
+    monkeypatch.setattr(augment, "_numba_make_views", lambda: None)
+    # the run sets torch's stance, which would discard the backend of `use_compiler`
+    compiled = torch.compile(augment.jitter_and_grayscale, backend=refuse_to_compile)
+    monkeypatch.setattr(augment, "_compile_colours", lambda: compiled)
+    with use_compiler(refuse_to_compile):
+        assert execute_run(write_spec(runs, tiny[0]), place).state == "done"
+
+
+def test_a_verdict_from_before_the_colours_were_checked_is_not_trusted(
+    runs: RunsFolder, place: RunContext, tiny: Tiny
+) -> None:
+    code = describe_compiled_code(tiny[0], tiny[0]) | {"device": "cpu", "torch": torch.__version__}
+    write_json(runs.check_file(COMPILE_CHECKS_FOLDER, code), {"code": code, "differences": {"loss": 0.0}})
+    compiles, _ = decide_compilation(tiny[0], place)
+    assert not compiles
 
 
 @pytest.mark.slow
