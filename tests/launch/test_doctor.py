@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -12,16 +14,19 @@ import pytest
 
 pytest.importorskip("ray")
 
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.launch.doctor.findings import Finding
-from harness.launch.doctor.loader import LoaderSpeed, Reading, judge_loader, prepare_cold_read
+from harness.launch.doctor.loader import LoaderSpeed, Reading, check_loader, judge_loader, prepare_cold_read
 from harness.launch.doctor.network import NetworkSpeed, judge_network
 from harness.launch.doctor.nodes import check_ray
 from harness.launch.doctor.storage import create_probe, try_leases, try_writing
-from harness.launch.doctor.workers import merge_nodes
+from harness.launch.doctor.workers import Worker, merge_nodes
+from harness.launch.machines import find_machine
+from harness.launch.plan import Plan
 from harness.launch.site import Site
 from tests.support.messages import mentions
 
@@ -79,6 +84,22 @@ def test_a_slow_loader_is_blamed_on_storage_or_cores(
     finding = judge_loader(LoaderSpeed(cold, warm, ""), needed=2000, threads=4, has_scratch=has_scratch)
     assert finding.state == state
     assert remedy in finding.remedy
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("machine", "state"), [("cpu", "ok"), ("h100", "warn")])
+def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
+    machine: str, state: str, planned: Callable[..., Plan], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prepare_dataset("places365-stand-in", tmp_path, lambda _: None)
+    plan = planned(expand_table("13", "laptop"))
+    plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine(machine, "here")))
+    worker = Worker("node1", "10.0.0.1", gpu=0, threads=8, actor=None)
+    speed = LoaderSpeed(cold=300, warm=400, gpu_name="NVIDIA H100 80GB HBM3")
+    monkeypatch.setattr("harness.launch.doctor.loader.ask_workers", lambda *_: ({worker: speed}, []))
+    (finding,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""))
+    assert finding.state == state, finding
+    assert mentions(finding.found, 400)
 
 
 @pytest.mark.parametrize(

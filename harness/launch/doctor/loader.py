@@ -89,12 +89,17 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
     timings = {worker: partial(time_loader, readings[worker], worker.gpu) for worker in prepared}
     speeds, later_failures = ask_workers(timings, "loader", remedy)
     findings = merge_nodes(failures + later_failures)
-    if speeds:
+    if not speeds:
+        return findings
+    if plan.speeds.machine.memory_gb is None:
+        # The networks of a profile for CPUs are so small that the speed of a GPU says nothing about the images needed.
+        slowest = min(speeds, key=lambda worker: speeds[worker].cold)
+        finding = Finding("ok", "loader", "", _describe_speed(speeds[slowest], slowest.threads))
+    else:
         needed = {worker: _predict_images_per_s(run, plan, speed.gpu_name) for worker, speed in speeds.items()}
         slowest = min(speeds, key=lambda worker: speeds[worker].cold / needed[worker])
         finding = judge_loader(speeds[slowest], needed[slowest], slowest.threads, bool(site.scratch))
-        findings.append(replace(finding, where=slowest.host))
-    return findings
+    return [*findings, replace(finding, where=slowest.host)]
 
 
 def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | None:
@@ -120,10 +125,13 @@ def _predict_images_per_s(run: PlannedRun, plan: Plan, gpu_name: str) -> float:
     return run.images_per_s * found.assumed_tflops / planned.assumed_tflops
 
 
+def _describe_speed(speed: LoaderSpeed, threads: int) -> str:
+    return f"{speed.cold:,.0f} images/s cold, {speed.warm:,.0f} warm on {pluralize(threads, 'core')}"
+
+
 def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> Finding:
     """Blame the cores if even cached images come too slowly, and otherwise the storage, unless runs read a copy."""
-    speeds = f"{speed.cold:,.0f} images/s cold, {speed.warm:,.0f} warm"
-    found = f"{speeds} on {pluralize(threads, 'core')}; {needed:,.0f} needed"
+    found = f"{_describe_speed(speed, threads)}; {needed:,.0f} needed"
     if speed.warm < needed:
         cores = math.ceil(threads * needed / speed.warm)
         remedy = f"give each worker {cores} cores, or store smaller images (docs/profiles.md)"
