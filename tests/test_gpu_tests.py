@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -36,6 +37,18 @@ for mistake, complaint in (
 
 def test_the_stand_in_refuses_what_a_gpu_refuses(stand_in: Path) -> None:
     subprocess.run([sys.executable, "-c", WRONG_USES], env=os.environ | describe_gpus(stand_in), check=True)
+
+
+def test_the_kernels_for_an_h100_can_be_built(stand_in: Path, tmp_path: Path) -> None:
+    report = tmp_path / "graphs.json"
+    caches = {"TORCHINDUCTOR_CACHE_DIR": str(tmp_path / "inductor"), "TRITON_CACHE_DIR": str(tmp_path / "triton")}
+    command = [sys.executable, "-m", "tests.support.stand_in_gpu.build_kernels", report]
+    subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(stand_in, "h100") | caches, check=True)
+    graphs = json.loads(report.read_text())
+    assert {graph["kind"] for graph in graphs["augmentation"]} == {"inference"}
+    assert {graph["kind"] for graph in graphs["step"]} == {"forward", "backward", "inference"}
+    for graph in graphs["augmentation"] + graphs["step"]:
+        assert set(graph["capabilities"]) == {90}, graph
 
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="they run on this machine's GPU")

@@ -3,7 +3,7 @@
 A library in C takes the place of NVIDIA's (runtime.c, nccl.c), and the CPU computes the results (cpu_kernels.py). The
 harness, torch and Ray are unchanged, and tensors are on `cuda:0`. This shows torch's checks of devices and dtypes, its
 autocast, its allocator and its process group for NCCL, and how Ray assigns GPUs. It shows nothing about kernels, cuDNN,
-Inductor, NCCL's transport, races between streams, or speed.
+NCCL's transport, races between streams, or speed. Only build_kernels.py uses Inductor, and executes none of its code.
 """
 
 from __future__ import annotations
