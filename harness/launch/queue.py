@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -40,7 +39,6 @@ class RunQueue:
         self.begun = set() if begun is None else begun
         self._taken: set[str] = set()
         self._busy_until: dict[str, float] = {}  # when to look again at each run on which another process works
-        self._failures = Counter[tuple[str, str]]()  # by the key of a run and its last checkpoint at the time
         for run in plan.runs:
             if run.key not in self.left:
                 self._end_dependents(run, run.status)
@@ -98,20 +96,18 @@ class RunQueue:
         self.errors[run.key] = error
         self.end(run, "failed")
 
-    def find_checkpoint(self, run: PlannedRun) -> str:
-        """Return the name of a run's last checkpoint; an empty text if it has none."""
-        names = []
+    def find_checkpoint(self, run: PlannedRun) -> int:
+        """Return the step of a run's last checkpoint, or 0 if it has none."""
+        steps = []
         with suppress(OSError):  # shared storage fails now and then
             folder = self.runs.attempt_folder(run.key)
-            names = [path.name for path in folder.glob("checkpoints/checkpoint-*.pt")]
-        return max(names, default="")
+            steps = [path.stem.removeprefix("checkpoint-") for path in folder.glob("checkpoints/checkpoint-*.pt")]
+        return max((int(step) for step in steps if step.isdecimal()), default=0)
 
-    def count_failure(self, run: PlannedRun, error: str, checkpoint: str) -> int:
-        """Log the failure of an attempt, which may have died unheard; return how many have failed at `checkpoint`."""
+    def log_failure(self, run: PlannedRun, error: str) -> None:
+        """Write the error of an attempt to the run's log, which a process that has died could not do."""
         with suppress(OSError), self.runs.log_file(run.key).open("a", encoding="utf-8", errors="replace") as log:
             log.write(f"--- attempt failed: {error}\n")
-        self._failures[run.key, checkpoint] += 1
-        return self._failures[run.key, checkpoint]
 
     def _is_free(self, run: PlannedRun) -> bool:
         """Read the state of a run, and return whether it still has to be executed and no process works on it."""

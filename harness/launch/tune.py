@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import math
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
@@ -72,7 +73,7 @@ from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.watchdog import Watchdog
 from harness.tracking.records import FINISHED_STATES
 
-RETRIES = 2  # of a run that raises an error or loses a process; each new checkpoint earns as many again
+RETRIES = 2  # of a run that raises an error or loses a process; each whole percent of progress resets the count
 REHEARSAL_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
 NODE_POLL_INTERVAL_S = 5.0
 # ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
@@ -236,10 +237,18 @@ class _Trial:
     run: PlannedRun
     companions: list[PlannedRun]
     resources: Resources
-    checkpoint: str  # from which it has started
+    first_step: int  # of the checkpoint from which it has started
     state: str = "waiting"
     error: str = PROCESS_DIED
     nodes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class _Failure:
+    """A failed attempt: the step of the run's last checkpoint afterwards, and the nodes on which it failed."""
+
+    step: int
+    nodes: list[str]
 
 
 class PlanSearcher(Searcher):
@@ -258,6 +267,7 @@ class PlanSearcher(Searcher):
         self._is_closed = False
         self._nodes: dict[str, Node] = {}
         self._health = NodeHealth()
+        self._failures = defaultdict[str, list[_Failure]](list)  # by run key
         self._nodes_polled_at = -math.inf
         self._too_wide: set[Resources] = set()  # for the nodes that are left
 
@@ -366,17 +376,38 @@ class PlanSearcher(Searcher):
         error = _locate_error(trial.error, trial.nodes)
         # In a rehearsal, every attempt saves its first update, and a sick node is a problem that it should report.
         retries = REHEARSAL_RETRIES
-        checkpoint = ""
+        step = 0
         if not self._setup.context.rehearsal:
             retries = RETRIES
-            checkpoint = self._queue.find_checkpoint(trial.run)
-            if checkpoint == trial.checkpoint:  # a run that has advanced need not wait hours for another node
+            step = self._queue.find_checkpoint(trial.run)
+            # A run that has advanced need not wait hours for another node.
+            if self._to_percent(trial.run, step) <= self._to_percent(trial.run, trial.first_step):
                 self._health.note_failure(trial.run.key, trial.nodes)
-        if self._queue.count_failure(trial.run, error, checkpoint) > retries:
+        self._queue.log_failure(trial.run, error)
+        self._failures[trial.run.key].append(_Failure(step, trial.nodes))
+        if self._count_failures(trial.run, step) > retries:
             self._queue.fail(trial.run, error)
         else:
             self._say(f"retrying {run_title(trial.run)}: {error}")
             self._queue.put_back(trial.run)
+
+    def _count_failures(self, run: PlannedRun, step: int) -> int:
+        """Return how many attempts have failed since a run, which is now at `step`, last made progress.
+
+        Progress is a new whole percent, because even an attempt that is bound to crash saves its first step. Any new
+        checkpoint is enough if the node has left the cluster since the failure, as a preempted node does.
+        """
+        count = 0
+        for failure in self._failures[run.key]:
+            if any(node not in self._nodes for node in failure.nodes):
+                count += failure.step == step
+            else:
+                count += self._to_percent(run, failure.step) == self._to_percent(run, step)
+        return count
+
+    def _to_percent(self, run: PlannedRun, step: int) -> int:
+        total = run.spec.training_spec(self._queue.plan.specs).updates
+        return int(100 * step / total) if total else 0
 
     def _release_workers(self, trial_id: str) -> None:
         """Free the CPUs and GPUs of Ray Train; without a dashboard, Ray keeps them after its controller has died."""

@@ -5,6 +5,7 @@ tests/end_to_end/test_nodes.py kills whole nodes.
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import socket
@@ -192,9 +193,10 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
     hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(1)
-    for update in range(30):
+    one_percent = math.ceil(trials.queue.plan.runs[0].spec.updates / 100)
+    for percent in range(30):
         assert trials.start() == [0]
-        leave_checkpoint(hold(trials.keys[0]), update)
+        leave_checkpoint(hold(trials.keys[0]), percent * one_percent)
         trials.end(0, "running", error=True)
     for _ in range(tune.RETRIES):
         assert trials.start() == [0]
