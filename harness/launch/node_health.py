@@ -28,6 +28,10 @@ class NodeHealth:
             self._nodes_by_run[key].append(node)
             self._runs_by_node[node].add(key)
 
+    def note_progress(self, key: str) -> None:
+        """Let a run that has advanced use all nodes again, so that it need not wait hours for another node."""
+        self._nodes_by_run.pop(key, None)
+
     def note_success(self, key: str, nodes: Iterable[str]) -> None:
         self._finished.add(key)
         for node in nodes:

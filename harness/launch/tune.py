@@ -73,7 +73,7 @@ from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.watchdog import Watchdog
 from harness.tracking.records import FINISHED_STATES
 
-RETRIES = 2  # of a run that raises an error or loses a process; each whole percent of progress resets the count
+RETRIES = 2  # at least, for a run that raises an error or loses a process; each whole percent of progress resets them
 REHEARSAL_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
 NODE_POLL_INTERVAL_S = 5.0
 # ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
@@ -160,7 +160,7 @@ def _check_compiled_code(keys: list[str], context: RunContext, gpus: ClusterGpus
             break
         reason, nodes = failures[0].args
         failed_nodes += nodes
-        if len(failed_nodes) > RETRIES or gpu_nodes.issubset(failed_nodes):
+        if len(failed_nodes) > _count_retries(len(gpu_nodes)) or gpu_nodes.issubset(failed_nodes):
             raise ConfigError(_locate_error(reason, nodes))
         say(f"retrying the check: {_locate_error(reason, nodes)}")
     for note in dict.fromkeys(chain.from_iterable(answers)):
@@ -182,6 +182,11 @@ def _check_on_gpu(keys: list[str], context: RunContext) -> list[str] | NodeError
     from harness.launch.trial import check_compiled_code  # noqa: PLC0415  # imports torch
 
     return check_compiled_code(keys, context)
+
+
+def _count_retries(node_count: int) -> int:
+    """Return enough retries to fail once on each of half the nodes, which may be faulty, and once more by chance."""
+    return max(RETRIES, node_count // 2 + 1)
 
 
 def _locate_error(error: str, nodes: Collection[str]) -> str:
@@ -378,10 +383,12 @@ class PlanSearcher(Searcher):
         retries = REHEARSAL_RETRIES
         step = 0
         if not self._setup.context.rehearsal:
-            retries = RETRIES
+            suitable = [node for node in self._nodes.values() if count_places([node], trial.resources)]
+            retries = _count_retries(len(suitable))
             step = self._queue.find_checkpoint(trial.run)
-            # A run that has advanced need not wait hours for another node.
-            if self._to_percent(trial.run, step) <= self._to_percent(trial.run, trial.first_step):
+            if self._to_percent(trial.run, step) > self._to_percent(trial.run, trial.first_step):
+                self._health.note_progress(trial.run.key)
+            else:
                 self._health.note_failure(trial.run.key, trial.nodes)
         self._queue.log_failure(trial.run, error)
         self._failures[trial.run.key].append(_Failure(step, trial.nodes))

@@ -292,6 +292,20 @@ def test_a_run_that_has_advanced_waits_for_no_other_node(
         assert (trials.start(), trials.list_avoided(0)) == ([0], avoided)
 
 
+def test_an_old_failure_does_not_keep_a_run_on_a_node_that_has_become_faulty(
+    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+) -> None:
+    trials = hand_out(8)
+    trials.start()
+    trials.end_on("a", 0, "a read error")
+    trials.start()
+    leave_checkpoint(hold(trials.keys[0]), 100)
+    for _ in range(2):
+        trials.end_on("b", 0, "ECC error")
+        assert trials.start() == [0]
+    assert trials.list_avoided(0) == ["b"]
+
+
 @pytest.mark.usefixtures("nodes")
 def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
     place: RunContext, monkeypatch: pytest.MonkeyPatch
@@ -304,6 +318,17 @@ def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
     answers["b"] = NodeError("no compiler", ["b"])
     with raises_naming(ConfigError, "host-b", "no compiler"):
         tune._check_compiled_code(["key"], place, ClusterGpus(16), said.append)
+
+
+def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
+    nodes: dict[str, dict[str, float]], place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes |= dict.fromkeys("abcdefgh", NODE)
+    answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
+    monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
+    said = list[str]()
+    tune._check_compiled_code(["key"], place, ClusterGpus(64), said.append)
+    assert said[-1] == "a note"
 
 
 def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
