@@ -110,18 +110,18 @@ def train_with_workers(
     try:
         report: Report = trainer.fit().return_value
     except ray.train.WorkerGroupError as error:
-        raise find_cause(error.worker_failures or {0: error}, _read_nodes(placement_file)) from None
+        raise find_cause(error.worker_failures or {0: error}, read_nodes(placement_file)) from None
     except ray.train.ControllerError as error:
         # Tune keeps one idle process with its GPU until there is a new trial, which may be all that the workers lack.
         if "StartupTimeout" in type(error.controller_failure).__name__:
             raise RunInterruptedError from None
         if isinstance(error.controller_failure, NodeError):
             raise error.controller_failure from None
-        raise NodeError(describe_error(error.controller_failure), _read_nodes(placement_file)) from None
-    return report | {"nodes": _read_nodes(placement_file)}
+        raise NodeError(describe_error(error.controller_failure), read_nodes(placement_file)) from None
+    return report | {"nodes": read_nodes(placement_file)}
 
 
-def _read_nodes(placement_file: Path) -> list[str]:
+def read_nodes(placement_file: Path) -> list[str]:
     """Return the node of each rank; none if the workers have not started."""
     if not placement_file.exists():
         return []

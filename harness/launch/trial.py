@@ -31,7 +31,7 @@ from harness.execution.run import execute_run
 from harness.launch.cluster import NodeError, check_this_node, find_own_node
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
-from harness.launch.train import Report, RunInterruptedError, train_with_workers
+from harness.launch.train import Report, RunInterruptedError, read_nodes, train_with_workers
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.code_version import current_commit
 from harness.tracking.records import METRICS_FILE, MetricLog, MetricPoint, RecordError, RunsFolder
@@ -54,13 +54,17 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
     check = partial(check_worker, resources, setup)
     execute = partial(execute_on_worker, config, setup)
     if resources.workers == 1:
-        tune.report({"state": "waiting", "nodes": [find_own_node()]})  # now, because this process may die
+        own_nodes = [find_own_node()]
+        tune.report({"state": "waiting", "nodes": own_nodes})  # now, because this process may die
         work = partial(_work_alone, check, execute, "cuda:0" if resources.gpu else "cpu")
+        find_nodes: Callable[[], list[str]] = own_nodes.copy
     else:
         tune.report({"state": "waiting"})
-        work = partial(train_with_workers, check, execute, config, setup, tune.get_context().get_trial_id())
+        trial_id = tune.get_context().get_trial_id()
+        work = partial(train_with_workers, check, execute, config, setup, trial_id)
+        find_nodes = partial(read_nodes, setup.placement_file(trial_id))
     try:
-        last_report = _report_while_working(work, config, RunsFolder(Path(setup.context.runs)))
+        last_report = _report_while_working(work, find_nodes, config, RunsFolder(Path(setup.context.runs)))
     except RunInterruptedError:
         tune.report({"state": "interrupted"})
     except NodeError as error:
@@ -81,7 +85,9 @@ def _work_alone(check: Callable[[str], None], execute: Callable[[str], Report], 
     return execute(device)
 
 
-def _report_while_working(work: Callable[[], Report], config: dict[str, Any], runs: RunsFolder) -> Report:
+def _report_while_working(
+    work: Callable[[], Report], find_nodes: Callable[[], list[str]], config: dict[str, Any], runs: RunsFolder
+) -> Report:
     """Call `work` in a thread, and pass the metrics that the run logs on to Tune.
 
     A report waits for the driver, and one of Ray Train for all ranks too. In this way, no update ever does.
@@ -98,7 +104,7 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
             folder = runs.attempt_folder(config["key"])
             spool = MetricLog(folder / METRICS_FILE)
             if reported is None and not attempt_seems_over(folder):
-                tune.report({"state": "running"})
+                tune.report({"state": "running", "nodes": find_nodes()})
                 points, offsets[folder] = spool.read_from(0)
                 reported = max((point.step for point in points), default=-1)
             if reported is not None:

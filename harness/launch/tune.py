@@ -11,7 +11,7 @@ import json
 import math
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -243,9 +243,16 @@ class _Trial:
     companions: list[PlannedRun]
     resources: Resources
     first_step: int  # of the checkpoint from which it has started
+    avoided_nodes: set[str]
     state: str = "waiting"
     error: str = PROCESS_DIED
     nodes: list[str] = field(default_factory=list)
+
+    def count_workers_on(self, nodes: Collection[str]) -> int:
+        """Return how many workers are on these nodes; until the trial has reported its nodes, how many may be."""
+        if len(self.nodes) == self.resources.workers:
+            return sum(node in nodes for node in self.nodes)
+        return 0 if self.avoided_nodes.issuperset(nodes) else self.resources.workers
 
 
 @dataclass(frozen=True)
@@ -260,6 +267,7 @@ class PlanSearcher(Searcher):
     """Gives Tune the runs of a queue, as many at a time as the cluster has CPUs and GPUs; Ray decides where they run.
 
     No run overtakes an earlier one that is ready, because narrow runs would take every GPU that a wide one waits for.
+    The exception is a retry that waits for another node: later runs may use the nodes that the retry avoids.
     """
 
     def __init__(self, queue: RunQueue, resources: dict[str, Resources], setup: TrialSetup, say: Say) -> None:
@@ -291,42 +299,66 @@ class PlanSearcher(Searcher):
         """Return the config of the next trial, None if no run can start yet, or FINISHED."""
         if not self._is_closed:
             self._poll_nodes()
-            for run in self._queue.list_ready():
-                resources = self._resources[run.key]
-                if resources in self._too_wide:
-                    continue
-                nodes = self._health.choose_nodes(run.key, resources, self._nodes)
-                if not self._has_room(resources, nodes):
-                    return None
-                if group := self._queue.take(run):
-                    placement = {
-                        "avoided_nodes": sorted(self._nodes.keys() - nodes.keys()),
-                        "one_node": self._has_own_node(resources, nodes.values()),
-                    }
-                    self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run))
-                    return _describe_trial(self._trials[trial_id]) | placement
+            if config := self._take_next_run(trial_id):
+                return config
         if self._trials or (self._queue.left and not self._is_closed):
             return None
         return str(Searcher.FINISHED)
 
-    def _has_room(self, resources: Resources, chosen: Collection[str]) -> bool:
-        """Return whether the cluster has room for one more run; a sick node counts only if it is among the `chosen`."""
-        trials = [trial for trial in self._trials.values() if trial.resources not in self._too_wide]
-        # The sums can promise more than Ray finds: a run may need a whole node, and other jobs may use the cluster.
-        if any(trial.state != "running" and trial.resources.workers > resources.workers for trial in trials):
-            return False
-        wanted = [resources, *(trial.resources for trial in trials)]
-        cpus = sum(one.workers * one.cpus for one in wanted)
-        gpus = round(sum(one.workers * one.gpu for one in wanted), 4)  # Ray counts in ten-thousandths
-        idle = set(self._health.list_sick()).difference(chosen)
-        nodes = [own for node, own in self._nodes.items() if node not in idle]
-        return cpus <= sum(node.get("CPU", 0) for node in nodes) and gpus <= sum(node.get("GPU", 0) for node in nodes)
+    def _take_next_run(self, trial_id: str) -> dict[str, Any] | None:
+        """Take the first ready run that has room on nodes for which no earlier run waits, and return its config."""
+        reserved: set[str] = set()
+        for run in self._queue.list_ready():
+            resources = self._resources[run.key]
+            if resources in self._too_wide:
+                continue
+            chosen = self._health.choose_nodes(run.key, resources, self._nodes)
+            closed = reserved | self._find_awaited_nodes(resources)
+            nodes = {node: own for node, own in chosen.items() if node not in closed}
+            if not self._has_room(resources, nodes):
+                reserved.update(chosen, self._health.list_sick())
+                if reserved.issuperset(self._nodes):
+                    break
+            elif group := self._queue.take(run):
+                avoided = self._nodes.keys() - nodes.keys()
+                placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
+                self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run), avoided)
+                return _describe_trial(self._trials[trial_id]) | placement
+        return None
 
-    def _has_own_node(self, resources: Resources, nodes: Collection[Node]) -> bool:
+    def _list_trials(self) -> list[_Trial]:
+        """Return the trials that the remaining nodes can hold."""
+        return [trial for trial in self._trials.values() if trial.resources not in self._too_wide]
+
+    def _find_awaited_nodes(self, resources: Resources) -> set[str]:
+        """Return the nodes on which Ray is still looking for room for a trial with more workers.
+
+        The sums of `_has_room` can promise more than Ray finds: a run may need a whole node, and other jobs may use the
+        cluster.
+        """
+        awaited: set[str] = set()
+        for trial in self._list_trials():
+            if trial.state != "running" and trial.resources.workers > resources.workers:
+                awaited |= self._nodes.keys() - trial.avoided_nodes
+        return awaited
+
+    def _has_room(self, resources: Resources, nodes: Mapping[str, Node]) -> bool:
+        """Return whether these nodes together have the CPUs and GPUs for one more run."""
+        if count_places(nodes.values(), resources) < resources.workers:
+            return False
+        wanted = [(resources.workers, resources)]
+        wanted += [(trial.count_workers_on(nodes), trial.resources) for trial in self._list_trials()]
+        cpus = sum(workers * one.cpus for workers, one in wanted)
+        gpus = round(sum(workers * one.gpu for workers, one in wanted), 4)  # Ray counts in ten-thousandths
+        total_cpus = sum(node.get("CPU", 0) for node in nodes.values())
+        total_gpus = sum(node.get("GPU", 0) for node in nodes.values())
+        return cpus <= total_cpus and gpus <= total_gpus
+
+    def _has_own_node(self, resources: Resources, nodes: Mapping[str, Node]) -> bool:
         """Return whether a run can wait for room on a single node: not if its peers hold all such places for good."""
-        places = sum(count_places([node], resources) // resources.workers for node in nodes)
-        peers = sum(trial.resources.workers == resources.workers for trial in self._trials.values())
-        return peers < places
+        places = sum(count_places([node], resources) // resources.workers for node in nodes.values())
+        peers = [trial for trial in self._trials.values() if trial.resources.workers == resources.workers]
+        return sum(trial.count_workers_on(nodes) > 0 for trial in peers) < places
 
     def _poll_nodes(self) -> None:
         """Notice nodes that have left or joined. A run for which too few are left waits, and lets the others pass."""

@@ -15,6 +15,7 @@ import torch
 from torch.distributed import DistNetworkError
 
 from harness.core.errors import PROCESS_DIED, ConfigError
+from harness.core.files import write_json
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
@@ -88,6 +89,25 @@ def test_a_run_of_another_process_is_no_failure(
     hold(config["key"])
     trial.run_trial(config, setup)
     assert reports[-1] == {"state": "interrupted"}
+
+
+def test_a_running_trial_reports_the_node_of_each_worker(
+    config: dict[str, Any],
+    setup: TrialSetup,
+    reports: Reports,
+    hold: Callable[[str], Attempt],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def train(*_: object) -> dict[str, str]:
+        write_json(setup.placement_file("trial"), {"nodes": ["a", "b"]})
+        hold(config["key"])
+        return {"state": "done"}
+
+    config["resources"]["workers"] = 2
+    monkeypatch.setattr(trial, "train_with_workers", train)
+    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
+    trial.run_trial(config, setup)
+    assert {"state": "running", "nodes": ["a", "b"]} in reports
 
 
 @pytest.mark.parametrize("line", ["breakpoint()", "import pdb; pdb.set_trace()"])

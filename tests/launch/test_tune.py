@@ -226,31 +226,42 @@ def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callab
 
 
 def test_a_sick_node_fails_no_run_and_is_then_avoided(hand_out: Callable[..., Handout]) -> None:
-    """The node `a` takes every run that may go there, and fails it at once."""
+    """In each round, the node `a` fails the first run that may go there, and `b` finishes the other run."""
     trials = hand_out(*[8] * 12)
     failures = 0
-    placeless = trials.start()
-    while placeless:
-        if welcome := [place for place in placeless if "a" not in trials.list_avoided(place)]:
-            place = welcome[0]
-            trials.end_on("a", place, "ECC error")
+    while places := trials.start():
+        if welcome := [place for place in places if "a" not in trials.list_avoided(place)]:
+            trials.end_on("a", welcome[0], "ECC error")
+            places.remove(welcome[0])
             failures += 1
-        else:
-            place = placeless[0]
+        for place in places:
             trials.end_on("b", place)
-        placeless.remove(place)
-        placeless += trials.start()
     assert trials.queue.ended == dict.fromkeys(trials.keys, "done")
     assert failures == 3, "two runs show that it is sick, and a third has started by then"
+
+
+def test_later_runs_pass_a_waiting_retry_only_on_the_node_that_it_avoids(hand_out: Callable[..., Handout]) -> None:
+    trials = hand_out(8, 4, 4, 4, 4, 4)
+    trials.start()
+    trials.report(0, "running", nodes=["a"] * 8)
+    for place in trials.start():
+        trials.report(place, "running", nodes=["b"] * 4)
+    trials.end_on("a", 0, "a read error")
+    assert trials.start() == [3, 4]
+    assert trials.list_avoided(3) == trials.list_avoided(4) == ["b"]
+    trials.end_on("b", 1)
+    assert trials.start() == [], "half of b is free, and is kept for the retry"
+    trials.end_on("b", 2)
+    assert (trials.start(), trials.list_avoided(0)) == ([0], ["a"])
 
 
 def test_runs_that_fail_everywhere_ban_no_node(hand_out: Callable[..., Handout], runs: RunsFolder) -> None:
     trials = hand_out(8, 8, 8, 8)
     for key in trials.keys:
         runs.run_folder(key).mkdir(parents=True)
-    for node in "aba":
+    for pair in ("ba", "ab", "ab"):
         assert trials.start() == [0, 1]
-        for place in (0, 1):
+        for place, node in enumerate(pair):
             trials.end_on(node, place, "a mistake")
     assert trials.queue.ended == dict.fromkeys(trials.keys[:2], "failed")
     assert [trials.list_avoided(place) for place in trials.start()] == [[], []]
