@@ -9,6 +9,9 @@ GRID_EDGE_FLAG = "grid_edge"  # the flag of an evaluation that has chosen the sm
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
 REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
 PROJECTION_UNIFORMITY = "pretrain.uniform"  # the only uniformity that runs of version 0.4 have
+SUPERVISED_SCORES = ("pretrain.top1", "pretrain.top5")  # the accuracies of a supervised pretraining on the test split
+# These classifiers have seen the labels of the validation split, so they have no score there, and select nothing.
+CLASSIFIER_SCORES = (ONLINE_TOP1, *SUPERVISED_SCORES)
 
 
 @dataclass(frozen=True)
@@ -71,7 +74,7 @@ def validation_name(metric: str) -> str:
 
 
 def is_test_metric(metric: str) -> bool:
-    return metric == ONLINE_TOP1 or not (metric.startswith("pretrain.") or ".valid." in metric)
+    return metric in CLASSIFIER_SCORES or not (metric.startswith("pretrain.") or ".valid." in metric)
 
 
 def trivial_flag(metric: str) -> str:

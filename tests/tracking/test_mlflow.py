@@ -472,6 +472,15 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
     assert alone.equals(recorded)
 
 
+@pytest.mark.slow
+def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> None:
+    for replicate in write_sweep(finished=False).replicates:
+        write_run(site.runs, replicate.encoder, results={"pretrain.top1": 70.0, "pretrain.loss": 0.25})
+    assert main(SYNC) == 0
+    sent = set().union(*(row.data.metrics for row in find_runs(site)))
+    assert {name for name in sent if name.startswith("final.")} == {"final.loss"}
+
+
 @pytest.mark.soak
 def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
     best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None, test="all")
