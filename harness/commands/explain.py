@@ -11,7 +11,7 @@ from harness.core.text import print_notice
 from harness.launch.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
 from harness.study.references import is_run_outdated, resolve_cell, resolve_run_key
-from harness.tracking.inputs import OUTDATED
+from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results
 
 
@@ -32,7 +32,7 @@ def explain(address: str, profile: str, json: bool) -> int:
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
-        facts = asdict(record)
+        facts = asdict(InputCheck(site.runs.read, site.runs.datasets).hide_outdated_scores(record))
         if is_run_outdated(record.key, site.runs):
             facts["state"] = OUTDATED
         text_lines = format_tree(facts, 0)

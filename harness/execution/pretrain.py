@@ -14,20 +14,22 @@ from harness.evaluation.classification import Scorer
 from harness.evaluation.knn.compute import build_online_knn, can_measure_knn
 from harness.evaluation.neighbour_picture import draw_neighbour_picture
 from harness.evaluation.trivial_baseline import flag_trivial_scores
+from harness.evaluation.work_meter import WorkMeter
 from harness.execution.active_run import ActiveRun
 from harness.execution.method_check import check_at_first_use, check_shared_batch
 from harness.methods.base import Method
 from harness.models.encoder import Encoder
 from harness.models.norm import copy_network
 from harness.models.resnet import enable_activation_checkpointing
-from harness.models.tensor_files import tensors_sha256
+from harness.models.tensor_files import save_tensors, tensors_sha256
 from harness.specs.base import ENCODER_FILE
 from harness.specs.method_file import METHOD_COPY_NAME
-from harness.specs.metrics import ONLINE_TOP1
+from harness.specs.metrics import ONLINE_TOP1, SUPERVISED_SCORES
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import PICTURE_FILE, STATE_FILE, Record
+from harness.tracking.inputs import SCORED_INPUT, digest_test_split
+from harness.tracking.records import CLASSIFIER_FILE, PICTURE_FILE, STATE_FILE, Record
 from harness.training.checkpoint import LastState, save_last_state
-from harness.training.distributed import broadcast_from_rank0, gather_objects
+from harness.training.distributed import Ranks, broadcast_from_rank0, gather_objects
 from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretraining
 
 # Measurements are at least so many epochs apart, but there are at least two. An epoch costs at least six forward passes
@@ -35,10 +37,11 @@ from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretrainin
 EPOCHS_PER_KNN = 4
 # Of each split of another dataset, a measurement reads as many images as an epoch has, or this many if that is more.
 OTHER_IMAGES = 2000
+SUPERVISED_LAYER = "network.classifier"  # the name of the linear layer in a supervised method
 
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
-    """Pretrain an encoder, and save it and the last state of its method; return the final record."""
+    """Pretrain an encoder, and save it, its classifier and the last state of its method; return the final record."""
     online = OnlineEvaluation(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
@@ -54,26 +57,51 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     if run.context.recomputes:
         enable_activation_checkpointing(task.state.networks)
     run.train(task)
+    classifier = _find_classifier(task)
     # The checkpoints stay until the record is written, so after a kill the next attempt writes these files again.
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / ENCODER_FILE)
+        if classifier is not None:
+            save_tensors(run.folder / CLASSIFIER_FILE, classifier.state_dict())
         if not run.context.rehearsal:  # nothing would read it
             save_last_state(run.folder / STATE_FILE, LastState(method.state_dict(), task.total, run.dataset.classes))
     online.save_picture(method.encoder)
     output = tensors_sha256(method.encoder.state_dict())
     results = task.results()
     flags = task.collapse_flags()
-    scorer = Scorer(run.dataset, spec.data.image_size, run.ranks, run.observer.meter)
-    if task.classifier:  # it has seen the labels of the validation images
-        network = nn.Sequential(copy_network(method.encoder), task.classifier.layer)  # a copy is not compiled
-        results[ONLINE_TOP1] = scorer.score_network(network, "test")["top1"]
-    if method.uses_labels:
-        metrics = scorer.score_network(method.get_submodule("network"), "test")
-        accuracy = {f"pretrain.{name}": metrics[name] for name in ("top1", "top5")}
-        results |= accuracy
-        flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
     directions = task.directions.results()
-    return replace(run.record, state="done", output=output, results=results, flags=flags, directions=directions)
+    record = replace(run.record, state="done", output=output, results=results, flags=flags, directions=directions)
+    if classifier is None:
+        return record
+    network = copy_network(nn.Sequential(method.encoder, classifier))  # a copy is not compiled
+    return add_test_scores(record, spec, network, run.dataset, run.ranks, run.observer.meter)
+
+
+def _find_classifier(task: Pretraining) -> nn.Module | None:
+    """Return the linear layer that classifies the encoder's output; None if the pretraining has none."""
+    if task.state.method.uses_labels:
+        return task.state.method.get_submodule(SUPERVISED_LAYER)
+    return task.classifier.layer if task.classifier else None
+
+
+def add_test_scores(
+    record: Record,
+    spec: PretrainSpec,
+    network: nn.Module,
+    dataset: Dataset,
+    ranks: Ranks,
+    meter: WorkMeter | None = None,
+) -> Record:
+    """Score an encoder with its classifier, and return the record with the scores and the digest of the test split."""
+    metrics = Scorer(dataset, spec.data.image_size, ranks, meter).score_network(network, "test")
+    if spec.has_online_classifier:
+        scores = {ONLINE_TOP1: metrics["top1"]}
+        flags = {}
+    else:
+        scores = {name: metrics[name.removeprefix("pretrain.")] for name in SUPERVISED_SCORES}
+        flags = flag_trivial_scores(scores, spec, dataset, ranks.threads)
+    inputs = record.inputs | {SCORED_INPUT: digest_test_split(vars(dataset.manifest))}
+    return replace(record, inputs=inputs, results=record.results | scores, flags=record.flags | flags)
 
 
 class OnlineEvaluation:

@@ -26,13 +26,14 @@ from harness.execution.context import RunContext
 from harness.execution.evaluate import evaluate, evaluate_together
 from harness.execution.pretrain import pretrain
 from harness.execution.progress_file import read_progress
+from harness.execution.rescore import rescore
 from harness.execution.run_dataset import copy_on_every_node, discard_copy
 from harness.execution.run_observer import never_stop
 from harness.specs.base import RunSpec
 from harness.specs.datasets import find_prepared_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt, RunBusyError, TakenOverError, must_start_again
-from harness.tracking.inputs import read_inputs
+from harness.tracking.inputs import needs_rescoring, read_inputs
 from harness.tracking.records import CHECKPOINTS_FOLDER, FINISHED_STATES, Record, RecordError, RunsFolder, read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
@@ -53,7 +54,7 @@ def execute_run(
 
     Every process that works on the run calls this function, but only the first process writes files other than the
     log. `companions` are the keys of linear evaluations that use the same image features as this run, and are trained
-    together with it if possible.
+    together with it if possible. Of a finished pretraining, only outdated test scores are computed again.
 
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
     which is asked after every update. A stop does not change the run's record, and the run can be resumed.
@@ -82,9 +83,9 @@ def _start_and_execute(
         first = start_run(key, context, stop_requested)
         if first is None:
             raise RunBusyError(f"{runs.run_folder(key)} is in use by another process")
-        # another sweep has finished the run since this sweep was planned
+        # the run lacks only new scores, or another sweep has finished it since this sweep was planned
         if isinstance(first, Record):
-            return first
+            return _renew_scores(first, context)
         group.append(first)
         for companion in companions:
             started = _start_companion(first, companion, stop_requested)
@@ -104,6 +105,23 @@ def _start_and_execute(
         for run in group:
             if run.attempt is not None:
                 run.attempt.release()
+
+
+def _renew_scores(record: Record, context: RunContext) -> Record:
+    """Return the record of a run that has ended, after scoring its classifier again if the test split has changed."""
+    runs = RunsFolder(Path(context.runs), Path(context.data))
+    if not broadcast_from_rank0(lambda: needs_rescoring(runs, record)):
+        return record
+    spec = read_spec(runs, record.key, PretrainSpec)
+    _set_up_device(spec, context, compiles=False)
+    return rescore(record, spec, context)
+
+
+def _set_up_device(spec: RunSpec, context: RunContext, compiles: bool) -> None:
+    device = torch.device(context.device)
+    prepare_device(run_precision(spec), device)
+    if is_accelerator(device):  # it also compiles the colour augmentation, which needs the same verdict
+        torch.compiler.set_stance("default" if compiles else "force_eager")
 
 
 def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
@@ -128,10 +146,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
 def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
     """Yield each run with its final record as soon as the run has ended."""
     first = group[0]
-    device = torch.device(context.device)
-    prepare_device(run_precision(first.spec), device)
-    if is_accelerator(device):  # it also compiles the colour augmentation, which needs the same verdict
-        torch.compiler.set_stance("default" if first.compiles else "force_eager")
+    _set_up_device(first.spec, context, first.compiles)
     world, _ = world_and_rank()
     if context.scratch and world > 1:
         copy_on_every_node(first.dataset, first.training_spec.training_split)

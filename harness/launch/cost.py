@@ -23,8 +23,9 @@ from harness.core.files import write_atomically
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import project_root
 from harness.launch.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
-from harness.specs.base import EndToEndSpec, RunSpec, Spec, find_encoder_key
-from harness.specs.costs import C, CostTable, EncoderCost, Workload, WorkloadShape
+from harness.specs.base import INFERENCE_BATCH, EndToEndSpec, RunSpec, Spec, find_encoder_key
+from harness.specs.costs import INFERENCE_MAPS, PARAMETER_BYTES, C, CostTable, EncoderCost, Workload, WorkloadShape
+from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import parse_spec
 from harness.tracking.records import Record, RunsFolder, read_spec
 
@@ -134,6 +135,22 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
         loader_hours=loader_hours,
         host_hours=host_hours,
     )
+
+
+def estimate_rescoring_cost(spec: RunSpec, speeds: MachineSpeeds) -> RunCost:
+    """Return the cost of scoring the classifier of a pretraining again: a forward pass of each test image."""
+    networks = read_network_costs()
+    shape = spec.workload(networks, {}).shape
+    _, multiply_adds = networks.encoder_cost(shape)
+    flops = 2.0 * multiply_adds * dataset_facts(spec.data.dataset).images("test")
+    return RunCost(shape, flops, flops / (speeds.speed(shape).tflops * 1e12 * 3600), temporary_bytes=0)
+
+
+def rescoring_gpu_bytes(shape: WorkloadShape) -> float:
+    """Return the GPU memory for scoring the classifier of a pretraining again."""
+    networks = read_network_costs()
+    weights = PARAMETER_BYTES * networks.encoder(shape).parameters
+    return CUDA_OVERHEAD_BYTES + weights + INFERENCE_BATCH * networks.transient_bytes(shape, INFERENCE_MAPS)
 
 
 def count_passes(spec: RunSpec) -> int:

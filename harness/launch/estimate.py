@@ -19,7 +19,6 @@ from harness.launch.cost import (
     UNMEASURED_SLOWDOWN,
     MachineSpeeds,
     Speed,
-    estimate_cost,
     find_gpu,
     measured_speeds,
 )
@@ -140,7 +139,7 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
     if machine == plan.speeds.machine:
         return plan
     speeds = replace(plan.speeds, machine=machine, measured=measured_speeds(site.runs, machine))
-    runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
+    runs = tuple(replace(run, cost=run.estimate_cost(plan.specs, speeds)) for run in plan.runs)
     return replace(plan, runs=runs, speeds=speeds)
 
 
@@ -155,9 +154,12 @@ def warn_of_changed_code(runs: Sequence[NeededRun]) -> None:
 
 def warn_of_outdated_runs(runs: Sequence[NeededRun]) -> None:
     """Warn the user about finished runs whose inputs have changed, and say what becomes of them."""
-    if named := name_runs([run for run in runs if run.status == "outdated"]):
+    if named := name_runs([run for run in runs if run.status == "outdated" and not run.only_rescores]):
         problem = "outdated, because an encoder, a candidate or a dataset that was used has changed or is gone"
         print_notice(f"{named}: {problem}; `harness run` brings these runs up to date, and keeps the old attempts")
+    if named := name_runs([run for run in runs if run.only_rescores]):
+        problem = "the test scores are outdated, because the test split has changed or was not recorded"
+        print_notice(f"{named}: {problem}; `harness run` scores the saved classifiers again, without training")
 
 
 def warn_of_unreadable_records(runs: Sequence[NeededRun], site: Site) -> None:

@@ -20,7 +20,14 @@ from harness.core.errors import ConfigError
 from harness.core.files import create_json_once
 from harness.core.text import pluralize
 from harness.execution.compiled_runs import list_runs_to_check
-from harness.launch.cost import REFERENCE_MACHINE, MachineSpeeds, estimate_cost, peak_gpu_bytes, read_network_costs
+from harness.launch.cost import (
+    REFERENCE_MACHINE,
+    MachineSpeeds,
+    estimate_cost,
+    peak_gpu_bytes,
+    read_network_costs,
+    rescoring_gpu_bytes,
+)
 from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site
@@ -73,12 +80,19 @@ def choose_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
     if gpus.count > 1:
         path = _started_file(plan, site, gpus)
         path.parent.mkdir(parents=True, exist_ok=True)
-        create_json_once(path, list(resources))
+        create_json_once(path, [run.key for run in plan.missing if not run.only_rescores])
     return resources
 
 
 def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
     """Return the resources that `choose_resources` would, and write nothing."""
+    cpus = site.threads or gpus.cores_per_gpu
+    one_worker = Resources(workers=1, cpus=cpus, gpu=1.0 if gpus.count else 0.0, compiles=False)
+    of_rescoring = {run.key: one_worker for run in plan.missing if run.only_rescores}
+    return _predict_for_whole_runs(plan.without_rescoring(), site, gpus) | of_rescoring
+
+
+def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
     if not gpus.count:
         return _assign_cpus(plan, site, gpus.cores)
     if not gpus.bfloat16:
@@ -123,7 +137,7 @@ def describe_gpus_per_run(resources: Collection[Resources]) -> str:
 
 def describe_lack_of_memory(plan: Plan, resources: Mapping[str, Resources], memory_gb: float | None) -> str:
     """Return a warning if a run is predicted not to fit on the GPUs that HARNESS_WORKERS gives it, or else nothing."""
-    for run in plan.missing:
+    for run in plan.without_rescoring().missing:
         own = resources.get(run.key)
         if memory_gb and own and not _fits(plan, run, own.workers, memory_gb, own.recomputes):
             return f"{_describe_need(plan, run, own.workers, memory_gb)}; `harness rehearse` shows whether it fits"
@@ -150,6 +164,8 @@ def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
 
 def find_fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, float]:
     """Return the fewest GPUs with this memory on which a run fits, and how many GB it needs on each."""
+    if run.only_rescores:
+        return 1, rescoring_gpu_bytes(run.cost.shape) / 1e9
     workers = _list_fitting_counts(plan, run, ClusterGpus(MOST_GPUS), memory_gb)[0]
     return workers, peak_gpu_bytes(run.spec, plan.specs, workers) / 1e9
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from pathlib import Path
@@ -15,13 +15,13 @@ from typing import Any, Literal
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
-from harness.launch.cost import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.launch.cost import MachineSpeeds, RunCost, estimate_cost, estimate_rescoring_cost, read_network_costs
 from harness.specs.base import RunSpec, Spec, find_encoder_key
 from harness.specs.choice import NETWORK_FILE, ChoiceSpec
 from harness.specs.datasets import dataset_facts
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.code_version import find_changed_files
-from harness.tracking.inputs import OUTDATED, InputCheck
+from harness.tracking.inputs import OUTDATED, InputCheck, needs_rescoring
 from harness.tracking.records import FINISHED_STATES, Record, RecordError, RunsFolder
 
 RunStatus = Literal[
@@ -43,6 +43,7 @@ class NeededRun:
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
     swept: the values that its first cell has for the settings that a sweep varies.
     rivals: in a search that stops poor trials early, the name of the trials with which the run's trial is compared.
+    only_rescores: whether the run is an outdated pretraining whose classifier only has to be scored again.
     """
 
     key: str
@@ -56,6 +57,7 @@ class NeededRun:
     seed_position: int = 0
     swept: tuple[tuple[str, Any], ...] = ()
     rivals: str = ""
+    only_rescores: bool = False
 
     @property
     def kind(self) -> str:
@@ -78,6 +80,12 @@ class NeededRun:
     @property
     def tables(self) -> set[str]:
         return {name.partition(":")[0].removeprefix("table") for name in self.cells}
+
+    def estimate_cost(self, specs: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
+        """Return what it costs to execute the run; `specs` has the specs of all runs and encoders in its plan."""
+        if self.only_rescores:
+            return estimate_rescoring_cost(self.spec, speeds)
+        return estimate_cost(self.spec, specs, speeds)
 
 
 @dataclass(frozen=True)
@@ -153,7 +161,7 @@ class Plan:
         Return an empty list if no unfinished run trains on photographs.
         """
         photographs = read_network_costs().photographs
-        readers = [run for run in self.missing if run.spec.updates and run.dataset in photographs]
+        readers = [run for run in self.without_rescoring().missing if run.spec.updates and run.dataset in photographs]
         if not readers:
             return []
         pretraining = max((run.images_per_s for run in readers if run.spec.is_pretraining), default=0.0)
@@ -180,6 +188,17 @@ class Plan:
         left_out |= {run.key for run in self.missing if find_encoder_key(run.spec) in left_out}
         return replace(self, runs=tuple(run for run in self.runs if run.key not in left_out))
 
+    def without_rescoring(self) -> Plan:
+        """Return the plan in which a pretraining counts as done if its classifier only has to be scored again."""
+        if not any(run.only_rescores for run in self.runs):
+            return self
+
+        def count_as_done(run: PlannedRun) -> PlannedRun:
+            cost = estimate_cost(run.spec, self.specs, self.speeds)
+            return replace(run, status="done", only_rescores=False, cost=cost)
+
+        return replace(self, runs=tuple(count_as_done(run) if run.only_rescores else run for run in self.runs))
+
     def all_pretrainings_wait_for(self, datasets: Collection[str]) -> bool:
         """Return whether the plan has pretrainings, and all of them are unfinished and use one of these datasets."""
         pretrainings = {run.key for run in self.runs if run.spec.is_pretraining}
@@ -191,7 +210,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     """Return the runs of several tables with their states and costs."""
     needed = list_runs(expansions, runs)
     specs = _collect_specs(expansions, needed)
-    planned = [PlannedRun(**vars(run), cost=estimate_cost(run.spec, specs, speeds)) for run in needed]
+    planned = [PlannedRun(**vars(run), cost=run.estimate_cost(specs, speeds)) for run in needed]
     return Plan(_probe_long_pretrainings_at_once(planned), speeds, expansions)
 
 
@@ -223,6 +242,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
             seed_position=min(table.seeds.index(one.seed) for table, one in uses[key]),
             swept=tuple(expansion.declared[first.cell].combination.items()),
             rivals=rivals,
+            only_rescores=status == OUTDATED and record is not None,
         )
         needed.append(run)
     return sorted(needed, key=lambda run: (run.seed_position, not run.spec.is_pretraining))
@@ -275,7 +295,8 @@ def read_status(
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
     process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
     count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
-    changed or are gone. A pretraining and its evaluations are `stopped` only among the `rivals` to which it has lost.
+    changed or are gone, or if its classifier has to be scored again. A pretraining and its evaluations are `stopped`
+    only among the `rivals` to which it has lost.
     """
     status, _ = _StatusReader(runs, is_free).read(key, spec, rivals)
     return status
@@ -307,7 +328,8 @@ class _StatusReader:
         is_idle = record.state == "running" and self._is_free(self._runs.attempt_folder(key))
         if is_idle or record.state == "stopped":
             return "interrupted", record
-        return record.state, record
+        status: RunStatus = OUTDATED if needs_rescoring(self._runs, record, self._check) else record.state
+        return status, record
 
     def _find_early_end(self, key: str, spec: Spec, rivals: str) -> RunStatus | None:
         """Return `diverged` or `stopped` if the pretraining that a run is or evaluates has ended so."""

@@ -302,7 +302,8 @@ class Progress:
             has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
             word = "collapsed" if has_collapsed else status
             if word != "done" or not self._redraws:
-                spent = f" in {format_duration(snapshot.progress.spent_s)}" if snapshot.progress else ""
+                progress = None if run.only_rescores else snapshot.progress  # that of the training long ago
+                spent = f" in {format_duration(progress.spent_s)}" if progress else ""
                 reason = f": {snapshot.divergence}" if snapshot.divergence else ""
                 self._say(f"{word}: {_label_run(run)}{spent}{reason}")
 

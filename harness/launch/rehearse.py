@@ -27,9 +27,10 @@ class RehearsedRuns:
 
     def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
         """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
-        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
-        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
-        of_full_runs |= predict_resources(self.plan, site, gpus)
+        plan = self.plan.without_rescoring()
+        unstarted = tuple(replace(run, status="missing") for run in plan.runs)
+        of_full_runs = predict_resources(replace(plan, runs=unstarted), site, gpus)
+        of_full_runs |= predict_resources(plan, site, gpus)
         return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}
 
 

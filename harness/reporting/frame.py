@@ -12,10 +12,12 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
+    CLASSIFIER_SCORES,
     GRID_EDGE_FLAG,
     PROJECTION_UNIFORMITY,
     REPRESENTATION_UNIFORMITY,
     is_test_metric,
+    outdated_flag,
     trivial_flag,
 )
 from harness.tracking.inputs import OUTDATED
@@ -72,6 +74,7 @@ def list_reported_metrics(seeds: Iterable[CellReplicate], results: Results) -> l
         for key in (replicate.encoder_key, replicate.evaluation_key):
             if record := results.record(key):
                 names += list_scores(record)
+                names += [name for name in CLASSIFIER_SCORES if outdated_flag(name) in record.flags]
     return names
 
 
@@ -80,13 +83,14 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
 
     A diverged seed has the score of random guessing, or no value if the metric has no such score.
     """
-    state = results.seed_state(replicate)
+    seed_state = results.seed_state(replicate)
     encoder = results.record(replicate.encoder_key)
     evaluation = results.record(replicate.evaluation_key)
     encoder_flags = encoder.flags if encoder and results.state(encoder.key) != OUTDATED else {}
     evaluation_flags = evaluation.flags if evaluation else {}
 
     for metric in metrics:
+        state = OUTDATED if outdated_flag(metric) in encoder_flags else seed_state
         is_of_pretraining = metric.startswith(PRETRAIN_METRIC_PREFIX)
         record = encoder if is_of_pretraining else evaluation
         known = find_metric(metric)

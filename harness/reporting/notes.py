@@ -13,7 +13,7 @@ from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber
 from harness.reporting.table import Table
 from harness.reporting.text_table import format_our_number
 from harness.specs.kinds import get_metric
-from harness.specs.metrics import is_test_metric
+from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 
 MISPRINTS_HEADING = "Inconsistencies within the paper"
 MEANINGS = {
@@ -247,7 +247,10 @@ def _describe_status(number: CellNumber) -> str:
     if not number.seeds_required:
         return f"Data not prepared here{commands}"
     status = f"{number.status.capitalize()}, {number.seeds} of {number.seeds_required} seeds finished"
-    if number.status == "outdated":
+    if number.status == "outdated" and number.metric in CLASSIFIER_SCORES:
+        status += "; results are left out, because their dataset has changed or their test split was not recorded"
+        status += "; `harness run` renews them, but a run without a saved classifier has to be retired first"
+    elif number.status == "outdated":
         status += "; results are left out, because their encoder or dataset has changed or is gone"
     if commands:
         status += f"; data not prepared here{commands}"

@@ -82,6 +82,11 @@ def trivial_flag(metric: str) -> str:
     return f"trivial.{metric}"
 
 
+def outdated_flag(metric: str) -> str:
+    """Return the name of the flag that replaces a classifier's score when the test split has changed."""
+    return f"outdated.{metric}"
+
+
 TOP1 = Metric("top1", "Top-1", "percent", 1, guesses=1)
 TOP5 = Metric("top5", "Top-5", "percent", 1, guesses=5)
 # a dataset may ask for one of these in place of the top-1 accuracy

@@ -39,6 +39,7 @@ from harness.study.report import build_tables, find_folders
 from harness.study.selection import Selection
 from harness.study.sync import BackgroundSync
 from harness.tracking.cleanup import retire_runs
+from harness.tracking.inputs import needs_rescoring
 from harness.tracking.records import Record, RecordError
 from harness.tracking.results import read_results
 
@@ -153,6 +154,8 @@ def wait_for_records(finished: list[PlannedRun], site: Site) -> list[PlannedRun]
     def is_hidden(run: PlannedRun) -> bool:
         try:
             record = site.runs.read(run.key)
+            if record is not None and run.only_rescores:
+                return needs_rescoring(site.runs, record)
         except (OSError, RecordError):  # `_read_records` warns of these
             return False
         return record is None or record.state == "running"

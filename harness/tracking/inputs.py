@@ -9,6 +9,8 @@ input, under one of these names:
   the train and valid splits, `test` for those of the test split, and any other part for a list such as `simclr-1`.
 - `method` and `imported`: the file of a custom method, and the weights of an imported encoder. They cannot change,
   because the key depends on them, and a run checks them when it loads them.
+- `scored`: the test split on which the classifier of a pretraining was scored. If the test split changes, only these
+  scores are outdated; the encoder stays valid.
 
 Only recorded digests are compared, so no weights or images are read.
 """
@@ -20,20 +22,31 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from harness.core.files import is_storage_failure, path_exists, read_file
+from harness.core.files import is_storage_failure, path_exists, read_file, shared_path_exists
 from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.encoders import ImportedEncoderSpec
+from harness.specs.metrics import CLASSIFIER_SCORES, SUPERVISED_SCORES, outdated_flag, trivial_flag
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import FINISHED_STATES, SPEC_FILE, Record, RunsFolder, read_spec
+from harness.tracking.records import (
+    CLASSIFIER_FILE,
+    FINISHED_STATES,
+    SPEC_FILE,
+    STATE_FILE,
+    Record,
+    RunsFolder,
+    read_spec,
+)
 
 # the state in which a finished run is shown if its inputs have changed; no record has this state
 OUTDATED: Final = "outdated"
 # the fields by which both a spec and a manifest say which dataset they mean
 DATASET_FIELDS = ("dataset", "version", "split_id", "store")
+SCORED_INPUT = "scored"
 _RUN_INPUT = re.compile(r"run:([0-9a-f]+)")
 _DATASET_INPUT = re.compile(r"dataset:([\w.-]+):.*")
 
@@ -94,6 +107,11 @@ def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
     return {_name_dataset_part(manifest, part): digest for part, digest in parts.items()}
 
 
+def digest_test_split(manifest: Mapping[str, Any]) -> str:
+    """Return the digest of the test images and labels of a dataset."""
+    return dataset_digests(manifest)[_name_dataset_part(manifest, "test")]
+
+
 def _name_dataset_part(fields: Mapping[str, Any], part: str) -> str:
     return ":".join(["dataset", *(str(fields[name]) for name in DATASET_FIELDS), part])
 
@@ -147,6 +165,30 @@ class InputCheck:
                 return True
         return False
 
+    def list_outdated_scores(self, run: Record) -> list[str]:
+        """Return the scores of a pretraining's classifier, unless they were computed on the present test split.
+
+        Version 0.4 did not record the test split, so its scores count as outdated wherever the dataset is at hand.
+        """
+        scores = [name for name in CLASSIFIER_SCORES if name in run.results]
+        if not scores or run.state != "done":
+            return []
+        for name in run.inputs:
+            if match := _DATASET_INPUT.fullmatch(name):
+                dataset, _, _ = name.rpartition(":")
+                current = self._current_digests(match[1]).get(f"{dataset}:test")
+                if current and current != run.inputs.get(SCORED_INPUT):
+                    return scores
+        return []
+
+    def hide_outdated_scores(self, run: Record) -> Record:
+        """Return a record in which a flag replaces each outdated score; exports and MLflow pass the flag on."""
+        outdated = self.list_outdated_scores(run)
+        if not outdated:
+            return run
+        shown = drop_classifier_scores(run)
+        return replace(shown, flags=shown.flags | dict.fromkeys(map(outdated_flag, outdated), True))
+
     def _current_output(self, key: str) -> str | None:
         """Return the output of a run; None if the run is not finished, or is outdated."""
         if key not in self._outputs:
@@ -160,6 +202,25 @@ class InputCheck:
         if dataset not in self._dataset_digests:
             self._dataset_digests[dataset] = read_dataset_digests(self._datasets, dataset)
         return self._dataset_digests[dataset]
+
+
+def drop_classifier_scores(record: Record) -> Record:
+    """Return a record without the test scores of its classifier, and without their flags."""
+    results = {name: value for name, value in record.results.items() if name not in CLASSIFIER_SCORES}
+    trivial = set(map(trivial_flag, CLASSIFIER_SCORES))
+    flags = {name: value for name, value in record.flags.items() if name not in trivial}
+    return replace(record, results=results, flags=flags)
+
+
+def needs_rescoring(runs: RunsFolder, record: Record, check: InputCheck | None = None) -> bool:
+    """Return whether a finished pretraining has outdated scores, and a saved classifier that can renew them."""
+    check = check or InputCheck(runs.read, runs.datasets)
+    if not check.list_outdated_scores(record):
+        return False
+    files = [CLASSIFIER_FILE]
+    if record.results.keys() & SUPERVISED_SCORES:  # version 0.4 saved this classifier only as a part of the method
+        files.append(STATE_FILE)
+    return any(shared_path_exists(runs.attempt_folder(record.key) / name) for name in files)
 
 
 def _digest(content: object) -> str:

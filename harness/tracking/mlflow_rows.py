@@ -4,8 +4,8 @@ Each cell and seed is one MLflow run, here called a row, which joins a pretraini
 are its parameters, their curves and scores its metrics, and their records its tags. In this file, `row` is what MLflow
 should have, and `run` is what it has.
 
-A row belongs to one result, and is only added to. A pretraining or evaluation that is made anew gets a new row, and
-the earlier one stays, with the reason in its tag CURRENT_TAG.
+A row belongs to one result, and is only added to. A pretraining or evaluation that is made anew, or gets another test
+score, gets a new row, and the earlier one stays, with the reason in its tag CURRENT_TAG.
 
 Only mlflow.py imports this file, after it has configured MLflow's client.
 """
@@ -26,7 +26,7 @@ from mlflow.entities import Metric, Run
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
-from harness.specs.metrics import is_test_metric
+from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricLog, MetricPoint, Record, parse_record
 from harness.tracking.results import Results, list_scores
@@ -168,9 +168,13 @@ def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dic
         for metric, value in list_scores(record).items():
             if is_test_metric(metric) and _hides_test_results(expansion):
                 continue
-            column = re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
+            column = _name_score(metric)
             scores[column] = Metric(column, value, ended_unix_ms, 0)
     return scores
+
+
+def _name_score(metric: str) -> str:
+    return re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
 
 
 def _name_metric(name: str) -> str:
@@ -248,7 +252,18 @@ def find_loss(run: Run, results: Results) -> str:
             return f"no: its {role} was retired: {record.error}"[:MAX_CHARACTERS]
         if results.state(key) == OUTDATED:
             return f"no: its {role} is outdated"
+        if role == "encoder" and _has_other_scores(run, record):
+            return "no: the test scores of its encoder are outdated"
     return ""
+
+
+def _has_other_scores(run: Run, record: Record) -> bool:
+    """Return whether a row shows a classifier's test score that the record of its pretraining no longer has."""
+    for metric in CLASSIFIER_SCORES:
+        sent = run.data.metrics.get(_name_score(metric))
+        if sent is not None and not math.isclose(sent, record.results.get(metric, math.nan)):
+            return True
+    return False
 
 
 def choose_run(runs: Sequence[Run], results: Results) -> Run | None:

@@ -60,6 +60,7 @@ METRICS_FILE = "spool.jsonl"
 PROGRESS_FILE = "progress.json"
 CHECKPOINTS_FOLDER = "checkpoints"
 STATE_FILE = "method.pt"  # the last state of a pretraining: all networks and buffers of its method
+CLASSIFIER_FILE = "classifier.safetensors"  # the linear layer of the supervised or the online classifier
 PICTURE_FILE = "neighbours.jpg"  # a few images of a pretraining, with their views and their nearest neighbours
 FEATURES_FOLDER = "features"  # the features that an encoder has computed for its evaluations
 

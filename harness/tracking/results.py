@@ -34,7 +34,7 @@ class Results:
     """The results of runs by their keys: MLflow's copies, and else the records in the folder of runs.
 
     Beside a folder, there are only copies that equal its records. Each record is read only once, so that all parts of
-    a report agree.
+    a report agree. A pretraining's record comes without its outdated scores.
 
     Attributes:
         uri: the address of the MLflow that has the `copies`; empty if it was not asked, or has not answered.
@@ -58,7 +58,8 @@ class Results:
             warn(message)
 
         if self.runs and key not in self._local_records:
-            self._local_records[key] = self.runs.read_all([key], note_unreadable).get(key)
+            record = self.runs.read_all([key], note_unreadable).get(key)
+            self._local_records[key] = self._check.hide_outdated_scores(record) if record else None
         return self._local_records.get(key)
 
     def record(self, key: str) -> Record | None:

@@ -18,15 +18,16 @@ from harness.launch.gpus import (
     Resources,
     choose_resources,
     describe_lack_of_memory,
+    find_fewest_gpus,
     list_compile_checks,
     predict_resources,
     summarize_gpus,
 )
 from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
-from harness.launch.plan import Plan, PlannedRun
+from harness.launch.plan import Plan, PlannedRun, make_plan
 from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, read_site
-from harness.tracking.records import Record
+from harness.tracking.records import CLASSIFIER_FILE, Record, RunsFolder
 from tests.support.messages import raises_naming
 
 Planner = Callable[..., Plan]
@@ -243,3 +244,26 @@ def test_a_node_reports_its_smallest_memory_and_its_old_gpus() -> None:
     assert extra_gpu_resources([a100, small_v100]) == {GPU_MEMORY_KEY: 16.9, NO_BFLOAT16_KEY: 1}
     assert extra_gpu_resources([("NVIDIA Unlisted", 191_000_000_000, True)]) == {GPU_MEMORY_KEY: 191}
     assert extra_gpu_resources([]) == {}
+
+
+def test_scoring_a_classifier_again_takes_one_gpu_and_little_time(
+    table5b: Plan, runs: RunsFolder, write: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trained = table5b.runs[0]
+    name = "dataset:imagenet:1:official:original"
+    monkeypatch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: {f"{name}:test": "corrected"})
+    write(trained.spec, "done", results={"pretrain.online_top1": 14.0}, inputs={f"{name}:train": "a", "scored": "b"})
+    without_classifier = make_plan(table5b.expansions, runs, table5b.speeds)
+    (runs.attempt_folder(trained.key) / CLASSIFIER_FILE).touch()
+    plan = make_plan(table5b.expansions, runs, table5b.speeds)
+
+    (run,) = (run for run in plan.missing if run.key == trained.key)
+    assert run.cost.flops == pytest.approx(50_000 * 2 * 4.1e9, rel=0.01)  # ResNet-50 on the test images
+    assert run.cost.device_hours < trained.cost.device_hours / 10_000
+    gpus = ClusterGpus(64, 80.0)
+    resources = predict_resources(plan, site, gpus)
+    assert not describe_lack_of_memory(plan, resources, 80.0)
+    assert find_fewest_gpus(plan, run, 80.0)[0] == resources.pop(run.key).workers == 1
+    assert resources == predict_resources(without_classifier, site, gpus)
+    assert plan.dataset_footprints() == without_classifier.dataset_footprints()
+    assert RehearsedRuns(plan, {"short": run.key}).choose_resources(site, gpus)["short"].workers > 1

@@ -19,6 +19,7 @@ from mlflow.entities import Run
 import harness
 from harness.cli import main
 from harness.config.expand import expand_experiment
+from harness.config.experiment import find_experiment
 from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
 from harness.study.sync import BackgroundSync
@@ -479,6 +480,32 @@ def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> 
     assert main(SYNC) == 0
     sent = set().union(*(row.data.metrics for row in find_runs(site)))
     assert {name for name in sent if name.startswith("final.")} == {"final.loss"}
+
+
+@pytest.mark.slow
+def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    expansion = expand_experiment(find_experiment("9"), "laptop").with_cells(["supervised_50x1"])
+    add_to_index(site.home, expansion)
+    name = "dataset:digits:1:official:raw"
+    digests = {f"{name}:train": "same", f"{name}:test": "old"}
+    monkeypatch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: digests)
+
+    def score(top1: float) -> None:
+        inputs = {f"{name}:train": "same", "scored": digests[f"{name}:test"]}
+        write_run(site.runs, expansion.replicates[0].encoder, results={"pretrain.top1": top1}, inputs=inputs)
+
+    def sync_and_read() -> list[float | None]:
+        assert main(SYNC) == 0
+        return [row.data.metrics.get("final.top1") for row in find_runs(site, "table9 (laptop)")]
+
+    score(14.0)
+    assert sync_and_read() == [14.0]
+    digests[f"{name}:test"] = "corrected"
+    assert sync_and_read() == [None]
+    alone = harness.results("9", source=site.tracking_uri).query("metric == 'pretrain.top1'")
+    assert alone["state"].iloc[0] == "outdated"
+    score(70.0)
+    assert sync_and_read() == [70.0]
 
 
 @pytest.mark.soak

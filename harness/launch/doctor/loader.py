@@ -104,7 +104,7 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
 
 def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | None:
     """Return the missing pretraining that needs the most JPEG files per second, among those with prepared data."""
-    pretrainings = [run for run in plan.missing if run.spec.is_pretraining]
+    pretrainings = [run for run in plan.without_rescoring().missing if run.spec.is_pretraining]
     fastest_by_dataset: dict[str, PlannedRun] = {}
     for run in sorted(pretrainings, key=lambda run: run.images_per_s, reverse=True):
         fastest_by_dataset.setdefault(run.dataset, run)

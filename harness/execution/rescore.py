@@ -1,0 +1,58 @@
+"""Score the saved classifier of a finished pretraining on a changed test split, without training again.
+
+This begins no attempt, because the encoder and its evaluations must stay valid whatever happens here. Only the record
+is replaced, atomically. Two commands that rescore a run at the same time compute the same scores.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import torch
+from torch import nn
+
+from harness.core.files import shared_path_exists, write_json
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution.context import RunContext
+from harness.execution.encoders import TRAIN_AGAIN, load_encoder
+from harness.execution.pretrain import SUPERVISED_LAYER, add_test_scores
+from harness.execution.run_dataset import check_opened_dataset
+from harness.models.tensor_files import load_tensors
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.inputs import drop_classifier_scores
+from harness.tracking.records import CLASSIFIER_FILE, RECORD_FILE, STATE_FILE, Record, RunsFolder, add_checksum
+from harness.training.checkpoint import load_last_state
+from harness.training.distributed import Ranks, world_and_rank
+from harness.training.precision import parameter_dtype
+
+
+def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
+    """Replace the test scores in the record of a finished pretraining, and return the new record."""
+    runs = RunsFolder(Path(context.runs))
+    folder = runs.attempt_folder(record.key)
+    dataset = open_dataset(spec.data.dataset, Path(context.data))
+    check_opened_dataset(dataset, spec, record)
+    world, rank = world_and_rank()
+    ranks = Ranks.split(world, torch.device(context.device), context.threads)
+
+    encoder = load_encoder(runs, record.key)
+    classifier = nn.Linear(encoder.features, dataset.classes)
+    classifier.load_state_dict(_read_classifier(folder, TRAIN_AGAIN.format(key=record.key)))
+    network = nn.Sequential(encoder, classifier).to(ranks.device, parameter_dtype(spec.precision))
+    rescored = add_test_scores(drop_classifier_scores(record), spec, network, dataset, ranks)
+    note = f"its classifier was scored again on the present test split, at commit {context.commit}"
+    rescored = replace(rescored, notes=(*record.notes, note))
+
+    present = runs.read(record.key)
+    if rank == 0 and present is not None and present.state == "done":  # the user may have retired the run meanwhile
+        write_json(folder / RECORD_FILE, add_checksum(rescored))
+    return rescored
+
+
+def _read_classifier(folder: Path, remedy: str) -> dict[str, torch.Tensor]:
+    """Return the weights of the linear layer; a supervised run of version 0.4 has them only in its last state."""
+    if shared_path_exists(folder / CLASSIFIER_FILE):
+        return load_tensors(folder / CLASSIFIER_FILE, f"delete it to go on without it, or {remedy}")
+    method = load_last_state(folder / STATE_FILE, remedy).method
+    return {name: method[f"{SUPERVISED_LAYER}.{name}"] for name in ("weight", "bias")}
