@@ -90,7 +90,10 @@ old_packages=$(.venv/bin/uv pip freeze --quiet --python .venv/bin/python | sed -
 if [ "$torch" != "$installed_torch" ] && [ -n "$old_packages" ]; then
   # The libraries for CUDA 12 and 13 are different packages that write the same files, so the old ones must go first.
   # Before that, the new ones go into uv's cache, so that a failed download leaves a working environment.
-  install_torch --target .venv/download || fail "$download_failed; .venv is unchanged"
+  if ! install_torch --target .venv/download; then
+    rm -rf .venv/download
+    fail "$download_failed; .venv is unchanged"
+  fi
   rm -rf .venv/download .venv/ready
   xargs .venv/bin/uv pip uninstall --quiet --python .venv/bin/python <<<"$old_packages"
 fi
