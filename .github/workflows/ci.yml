@@ -18,7 +18,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150 # `make test-all` has taken 30 to 55 minutes on two cores, and the setup comes first
+    timeout-minutes: 90 # .ci/run has taken 23 minutes on two fast cores
     env:
       HARNESS_CHROMIUM: google-chrome # on this image, AppArmor keeps Chromium from starting its sandbox
     steps:
