@@ -97,7 +97,7 @@ def test_a_row_is_named_by_its_label(
     declare(["sweep", "byol_r50_300ep", "--name", "mine", "--grid", "objective.tau_base=0.9,0.99"])
     finish(write, name, {cell: 60.0})
     assert main(["report", name]) == 0
-    (row,) = find_runs(site, f"{name} (laptop)")
+    (row,) = find_runs(site, f"{name} (laptop)", condition="params.seed = '0'")
     assert mentions(row.info.run_name, label, 0)
     assert cell not in row.info.run_name
 
