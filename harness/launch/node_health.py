@@ -1,4 +1,4 @@
-"""Decide which nodes a run avoids. A sick node always has room, so it would otherwise fail one run after the other."""
+"""Decide which nodes a run avoids. A faulty node always has room, so it would otherwise fail one run after the other."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping
 from harness.launch.cluster import Node, count_places
 from harness.launch.gpus import Resources
 
-SICK_AFTER_RUNS = 2  # one run may fail by chance
+FAULTY_AFTER_RUNS = 2  # one run may fail by chance
 
 
 class NodeHealth:
     """Knows on which nodes runs have failed.
 
-    A node is sick if runs that failed there have finished elsewhere, and none has finished there since. A run with a
+    A node is faulty if runs that failed there have finished elsewhere, and none has finished there since. A run with a
     mistake of its own finishes nowhere, and so says nothing about its nodes.
     """
 
@@ -37,13 +37,13 @@ class NodeHealth:
         for node in nodes:
             self._runs_by_node.pop(node, None)
 
-    def list_sick(self) -> list[str]:
-        return [node for node, keys in self._runs_by_node.items() if len(keys & self._finished) >= SICK_AFTER_RUNS]
+    def list_faulty(self) -> list[str]:
+        return [node for node, keys in self._runs_by_node.items() if len(keys & self._finished) >= FAULTY_AFTER_RUNS]
 
     def choose_nodes(self, key: str, resources: Resources, nodes: Mapping[str, Node]) -> dict[str, Node]:
-        """Return the nodes without the sick ones and those on which the run has failed, as far as the rest hold it."""
+        """Return the nodes without the faulty ones and those on which the run has failed, as far as the rest hold it."""
         chosen = dict(nodes)
-        for suspect in (*self.list_sick(), *self._nodes_by_run[key]):
+        for suspect in (*self.list_faulty(), *self._nodes_by_run[key]):
             others = {node: own for node, own in chosen.items() if node != suspect}
             if count_places(others.values(), resources) >= resources.workers:
                 chosen = others

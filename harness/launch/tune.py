@@ -316,7 +316,7 @@ class PlanSearcher(Searcher):
             closed = reserved | self._find_awaited_nodes(resources)
             nodes = {node: own for node, own in chosen.items() if node not in closed}
             if not self._has_room(resources, nodes):
-                reserved.update(chosen, self._health.list_sick())
+                reserved.update(chosen, self._health.list_faulty())
                 if reserved.issuperset(self._nodes):
                     break
             elif group := self._queue.take(run):
@@ -404,14 +404,14 @@ class PlanSearcher(Searcher):
             self._queue.put_back(companion)
 
     def _note_success(self, trial: _Trial) -> None:
-        known = self._health.list_sick()
+        known = self._health.list_faulty()
         self._health.note_success(trial.run.key, trial.nodes)
-        if new := set(self._health.list_sick()).difference(known):
+        if new := set(self._health.list_faulty()).difference(known):
             self._say(f"runs that failed on {name_hosts(new)} have finished elsewhere; the others avoid it")
 
     def _retry_or_fail(self, trial: _Trial) -> None:
         error = _locate_error(trial.error, trial.nodes)
-        # In a rehearsal, every attempt saves its first update, and a sick node is a problem that it should report.
+        # In a rehearsal, every attempt saves its first update, and a faulty node is a problem that it should report.
         retries = REHEARSAL_RETRIES
         step = 0
         if not self._setup.context.rehearsal:

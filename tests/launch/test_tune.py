@@ -225,7 +225,7 @@ def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callab
     assert "rank 3 has raised this" in trials.queue.errors[trials.keys[0]]
 
 
-def test_a_sick_node_fails_no_run_and_is_then_avoided(hand_out: Callable[..., Handout]) -> None:
+def test_a_faulty_node_fails_no_run_and_is_then_avoided(hand_out: Callable[..., Handout]) -> None:
     """In each round, the node `a` fails the first run that may go there, and `b` finishes the other run."""
     trials = hand_out(*[8] * 12)
     failures = 0
@@ -237,7 +237,7 @@ def test_a_sick_node_fails_no_run_and_is_then_avoided(hand_out: Callable[..., Ha
         for place in places:
             trials.end_on("b", place)
     assert trials.queue.ended == dict.fromkeys(trials.keys, "done")
-    assert failures == 3, "two runs show that it is sick, and a third has started by then"
+    assert failures == 3, "two runs show that it is faulty, and a third has started by then"
 
 
 def test_later_runs_pass_a_waiting_retry_only_on_the_node_that_it_avoids(hand_out: Callable[..., Handout]) -> None:
@@ -472,10 +472,10 @@ def test_trials_reuse_processes(
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_a_table_is_made_although_one_of_three_nodes_is_sick(
+def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
     tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The sick node has the most room, so Ray prefers it."""
+    """The faulty node has the most room, so Ray prefers it."""
     plan = planned(expand_table("5b", "laptop", seeds=1))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:2])
     wide, narrow = (run.key for run in plan.runs)
