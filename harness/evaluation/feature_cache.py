@@ -249,7 +249,7 @@ class FeatureCache:
             "dataset": [manifest.dataset, manifest.version, manifest.split_id, manifest.store, manifest.record],
             "file": manifest.files[data.file_name(split)]["sha256"],
             "images": [split, manifest.lists[split]["sha256"]],
-            "excerpt": [data.rehearsal_images, data.rehearsal_start],
+            "excerpt": [data.max_images, data.subset_start],
             "image_size": self._size,
             "crop": self._extraction.crop,
             "style": asdict(self._extraction.style),

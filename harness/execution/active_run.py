@@ -23,7 +23,7 @@ from harness.execution import caveats
 from harness.execution.compile_check import decide_compilation
 from harness.execution.context import RunContext
 from harness.execution.run_dataset import check_dataset_unchanged, check_opened_dataset, open_run_dataset
-from harness.execution.run_observer import RehearsalObserver, RunObserver, skip_takeover_check
+from harness.execution.run_observer import RunObserver, SmokeTestObserver, skip_takeover_check
 from harness.models.interop.backbones import define_backbone
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.choice import NETWORK_FILE, ChoiceSpec
@@ -75,9 +75,9 @@ class ActiveRun:
         """Return the dataset on which the run works; raise DataError if it is not the one that the run's key names."""
         dataset = open_run_dataset(self.spec.data.dataset, self.context, self.observer)
         check_opened_dataset(dataset, self.spec, self.record)
-        if self.context.rehearsal:
-            start = self.context.rehearsal_starts.get(self.record.key)
-            return replace(dataset, rehearsal_images=self.training_spec.rehearsed_images, rehearsal_start=start)
+        if self.context.smoke_test:
+            start = self.context.smoke_test_starts.get(self.record.key)
+            return replace(dataset, max_images=self.training_spec.smoke_test_images, subset_start=start)
         return dataset
 
     @cached_property
@@ -92,7 +92,7 @@ class ActiveRun:
     def start_training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder."""
         cadence = loop.Cadence(checkpoint_seconds=self.context.checkpoint_seconds)
-        if isinstance(self.observer, RehearsalObserver):
+        if isinstance(self.observer, SmokeTestObserver):
             self.observer.time_updates(task)
             # Only the first and the last update are saved, and only the last is reported: in a pause between timed
             # updates, the loader would fill its queues again.
@@ -144,7 +144,7 @@ class ActiveRun:
         peak = peak_memory_bytes()
         if peak is not None:
             cost["gpu_peak_bytes"] = float(peak)
-        if isinstance(observer, RehearsalObserver):
+        if isinstance(observer, SmokeTestObserver):
             cost |= observer.mean_durations
         ended = record.with_end(record.state, time.time(), cost=cost, notes=tuple(observer.notes))
         if self.attempt is not None:
@@ -193,8 +193,8 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     record, folder = outcome
     guard = attempt.raise_if_taken_over if attempt else skip_takeover_check
     try:
-        if context.rehearsal:
-            observer: RunObserver = RehearsalObserver(folder, guard, stop_requested, interrupts=spec.is_pretraining)
+        if context.smoke_test:
+            observer: RunObserver = SmokeTestObserver(folder, guard, stop_requested, interrupts=spec.is_pretraining)
         else:
             observer = RunObserver(folder, guard, stop_requested)
     except OSError:  # the earlier progress cannot be read

@@ -126,7 +126,7 @@ def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
 
 def _verdict_file(spec: RunSpec, context: RunContext) -> Path:
     runs = Path(context.runs)
-    if context.rehearsal:  # its home lies in the real one, whose runs need the verdict too
+    if context.smoke_test:  # its home lies in the real one, whose runs need the verdict too
         runs = runs.parents[1] / runs.name
     return RunsFolder(runs).check_file(COMPILE_CHECKS_FOLDER, _describe_check(spec, context))
 

@@ -24,8 +24,8 @@ class RunContext:
         compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
         scratch: the folder on the node's own disk to which datasets are copied; if empty, they are read from `data`.
         recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
-        rehearsal: whether to use a small part of the data, interrupt pretrainings, and measure the time of an update.
-        rehearsal_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
+        smoke_test: whether to use a small part of the data, interrupt pretrainings, and measure the time of an update.
+        smoke_test_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
         silent_rank_s: the seconds after which processes stop waiting for one that does not answer; a process may be
             busy for minutes with compilation or scoring.
 
@@ -44,8 +44,8 @@ class RunContext:
     compiles: bool | None = None
     scratch: str = ""
     recomputes: bool = False
-    rehearsal: bool = False
-    rehearsal_starts: dict[str, int] = field(default_factory=dict)
+    smoke_test: bool = False
+    smoke_test_starts: dict[str, int] = field(default_factory=dict)
     silent_rank_s: float = 900.0
 
 

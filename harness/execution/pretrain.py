@@ -71,7 +71,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         task.save_encoder(run.folder / ENCODER_FILE)
         if classifier is not None:
             save_tensors(run.folder / CLASSIFIER_FILE, classifier.state_dict())
-        if not run.context.rehearsal:  # nothing would read it
+        if not run.context.smoke_test:  # nothing would read it
             save_last_state(run.folder / STATE_FILE, LastState(method.state_dict(), task.total, run.dataset.classes))
     online.save_picture(method.encoder, transform_file)
     output = tensors_sha256(method.encoder.state_dict())
@@ -141,7 +141,7 @@ class OnlineEvaluation:
         self._run = run
         self._spec = spec
         is_custom = run.dataset.facts.is_custom or bool(list_code_copies(spec)) or spec.describe_backbone() is not None
-        self._draws = is_custom and not run.context.rehearsal and run.ranks.plan.rank == 0
+        self._draws = is_custom and not run.context.smoke_test and run.ranks.plan.rank == 0
         self._initial_weights: dict[str, Tensor] = {}
         self.knn: OnlineKnn | None = None
         labelled = run.dataset if can_measure_knn(run.dataset) else self._open_evaluated_dataset()
@@ -160,8 +160,8 @@ class OnlineEvaluation:
         dataset = None
         problem = ""
         try:
-            most = run.dataset.rehearsal_images or max(OTHER_IMAGES, self._spec.images)
-            dataset = replace(open_dataset(name, Path(run.context.data)), rehearsal_images=most)
+            most = run.dataset.max_images or max(OTHER_IMAGES, self._spec.images)
+            dataset = replace(open_dataset(name, Path(run.context.data)), max_images=most)
         except (DataError, OSError) as error:
             problem = first_line(error)
         # the processes measure together, so all of them must do without it if one has to

@@ -16,7 +16,7 @@ from harness.core.text import print_notice
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.context import KILLED_FILE
 from harness.execution.progress_file import read_progress
-from harness.specs.base import REHEARSED_UPDATES
+from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 from harness.tracking.records import METRICS_FILE, PROGRESS_FILE, MetricLog
 from harness.training.distributed import world_and_rank
@@ -201,7 +201,7 @@ class CheckpointLostError(RuntimeError):
     """Raised if an interrupted run does not find its checkpoint when it starts again."""
 
 
-class RehearsalObserver(RunObserver):
+class SmokeTestObserver(RunObserver):
     """Measures how long the updates of a run take in a rehearsal.
 
     If `interrupts` is true, the observer also interrupts the run once, after its first checkpoint. The first such run
@@ -249,7 +249,7 @@ class RehearsalObserver(RunObserver):
         """
         super().progress(progress)
         self._has_updated = True
-        last = min(REHEARSED_UPDATES, progress.total - 1)
+        last = min(SMOKE_TEST_STEPS, progress.total - 1)
         first = (progress.resumed_at + last + 1) // 2
         if self._task is None or first >= last or progress.done not in (first, last):
             return

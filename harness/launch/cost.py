@@ -241,8 +241,8 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
 
     A speed is the operations of all these runs, divided by their device time, which includes reading images.
     """
-    rehearsed = _measure_speeds(runs.rehearsed, machine, _time_rehearsed_run)
-    return rehearsed | _measure_speeds(runs, machine, _time_finished_run)
+    smoke_tests = _measure_speeds(runs.smoke_tests, machine, _time_smoke_test_run)
+    return smoke_tests | _measure_speeds(runs, machine, _time_finished_run)
 
 
 def _measure_speeds(
@@ -273,7 +273,7 @@ def _time_finished_run(record: Record, machine: Machine) -> float:
     return seconds
 
 
-def _time_rehearsed_run(record: Record, machine: Machine) -> float:
+def _time_smoke_test_run(record: Record, machine: Machine) -> float:
     """Return the device-seconds of a rehearsed run's updates, without the start, which takes most of its time."""
     if not record.cost.get("update_s") or record.environment.get("device") not in machine.reported:
         return 0.0
@@ -337,7 +337,7 @@ def _list_unlisted_gpus(runs: RunsFolder) -> dict[str, float]:
     """Return the memory in GB of each unlisted GPU that a run or a rehearsal has used; 0 if no record has it."""
     listed = index_by_device()
     memories_gb: dict[str, float] = {}
-    for folder in (runs, runs.rehearsed):
+    for folder in (runs, runs.smoke_tests):
         for record in folder.read_all(folder.keys()).values():
             device = record.environment.get("device")
             if isinstance(device, str) and device not in listed:

@@ -9,7 +9,7 @@ from harness.config.site_settings import SiteSetting, data_folder, experiments_f
 from harness.core.errors import ConfigError
 from harness.core.files import make_folder, temporary_path
 from harness.execution.context import requested_compilation
-from harness.tracking.records import REHEARSAL_FOLDER, RunsFolder
+from harness.tracking.records import SMOKE_TEST_FOLDER, RunsFolder
 
 MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 
@@ -53,9 +53,9 @@ class Site:
         return self.ray_address in (None, "local")
 
     @property
-    def rehearsal(self) -> Site:
+    def smoke_test(self) -> Site:
         """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
-        home = self.home / REHEARSAL_FOLDER
+        home = self.home / SMOKE_TEST_FOLDER
         return replace(self, home=home, tracking_uri=_local_tracking_uri(home))
 
     @property

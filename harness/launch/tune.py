@@ -67,14 +67,14 @@ from harness.launch.node_health import NodeHealth
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import Progress, run_title
 from harness.launch.queue import RunQueue
-from harness.launch.rehearse import RehearsedRuns, adapt_context, describe_duration
 from harness.launch.site import Site
 from harness.launch.slurm import is_job_short_of_nodes, request_requeue
+from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
 from harness.launch.watchdog import Watchdog
 from harness.tracking.records import FINISHED_STATES
 
 RETRIES = 2  # at least, for a run that raises an error or loses a process; each whole percent of progress resets them
-REHEARSAL_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
+SMOKE_TEST_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
 NODE_POLL_INTERVAL_S = 5.0
 # ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
 # It drops at first in the trainings that end best, so an earlier comparison misleads (docs/sweeps.md).
@@ -87,13 +87,13 @@ def execute_plan(
     plan: Plan,
     site: Site,
     say: Say,
-    rehearsed: RehearsedRuns | None = None,
+    full_runs: FullRuns | None = None,
     begun: set[str] | None = None,
     on_result: Callable[[], None] | None = None,
 ) -> Outcome:
     """Execute every missing run of the plan; if this process dies, the progress of the runs is kept.
 
-    With `rehearsed`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
+    With `full_runs`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
     begins, and `on_result` is called now and then while there are new results.
 
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end.
@@ -102,10 +102,10 @@ def execute_plan(
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address):
         if not site.is_local:
             check_all_nodes([str(folder), str(site.data)])
-        gpus, resources = _choose_resources(plan, site, rehearsed, say)
+        gpus, resources = _choose_resources(plan, site, full_runs, say)
         write_specs(plan, site.runs)
         context = make_run_context(plan, site)
-        if rehearsed:
+        if full_runs:
             context = adapt_context(context, plan.missing)
         if keys := list_compile_checks(plan, resources):
             _check_compiled_code(keys, context, gpus, say)
@@ -123,13 +123,13 @@ def execute_plan(
 
 
 def _choose_resources(
-    plan: Plan, site: Site, rehearsed: RehearsedRuns | None, say: Say
+    plan: Plan, site: Site, full_runs: FullRuns | None, say: Say
 ) -> tuple[ClusterGpus, dict[str, Resources]]:
     """Return the GPUs of the cluster and the resources of each run; check that the nodes have them, and name them."""
     nodes = node_resources()
     gpus = summarize_gpus(nodes)
     try:
-        resources = rehearsed.choose_resources(site, gpus) if rehearsed else choose_resources(plan, site, gpus)
+        resources = full_runs.choose_resources(site, gpus) if full_runs else choose_resources(plan, site, gpus)
         check_resources_fit(nodes, resources.values())
     except ConfigError:
         if is_job_short_of_nodes(len(nodes)):
@@ -140,9 +140,9 @@ def _choose_resources(
         say("; ".join(idle))
     if summary := describe_gpus_per_run(resources.values()):
         say(summary)
-    if not rehearsed and (warning := describe_lack_of_memory(plan, resources, gpus.memory_gb)):
+    if not full_runs and (warning := describe_lack_of_memory(plan, resources, gpus.memory_gb)):
         say(warning)
-    if rehearsed and gpus.count:
+    if full_runs and gpus.count:
         say(describe_duration(plan.missing, resources, gpus.count))
     return gpus, resources
 
@@ -412,9 +412,9 @@ class PlanSearcher(Searcher):
     def _retry_or_fail(self, trial: _Trial) -> None:
         error = _locate_error(trial.error, trial.nodes)
         # In a rehearsal, every attempt saves its first update, and a faulty node is a problem that it should report.
-        retries = REHEARSAL_RETRIES
+        retries = SMOKE_TEST_RETRIES
         step = 0
-        if not self._setup.context.rehearsal:
+        if not self._setup.context.smoke_test:
             suitable = [node for node in self._nodes.values() if count_places([node], trial.resources)]
             retries = _count_retries(len(suitable))
             step = self._queue.find_checkpoint(trial.run)

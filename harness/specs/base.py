@@ -34,8 +34,8 @@ Channels = tuple[float, ...]  # a number for each of red, green and blue
 # the number of images in each forward pass of runs that train nothing
 INFERENCE_BATCH = 256
 # a rehearsal, which is a short test of a table's runs, gives each training new images for this many updates
-REHEARSED_UPDATES = 32
-REHEARSAL_IMAGES = 16_384  # a rehearsal reads at least this many images of a split, if the split has them
+SMOKE_TEST_STEPS = 32
+SMOKE_TEST_IMAGES = 16_384  # a rehearsal reads at least this many images of a split, if the split has them
 # harness/training/precision.py explains what each precision means
 Precision = Literal["float32", "tf32", "bfloat16", "float16", "float64"]
 # the precisions for networks that cannot compute with 16 or 64 bits
@@ -100,7 +100,7 @@ class Spec:
         """Return a spec that is equal for two runs if they have the same seed and process images in the same way."""
         return self.canonical()
 
-    def for_rehearsal(self) -> Self:
+    def for_smoke_test(self) -> Self:
         """Return the spec of a short version of this run with only a few updates, for rehearsals."""
         return self
 
@@ -204,9 +204,9 @@ class RunSpec(Spec):
         return None
 
     @property
-    def rehearsed_images(self) -> int:
+    def smoke_test_images(self) -> int:
         """Return the largest number of images that this run reads from a split in a rehearsal."""
-        return max(REHEARSAL_IMAGES, REHEARSED_UPDATES * self.global_batch_size)
+        return max(SMOKE_TEST_IMAGES, SMOKE_TEST_STEPS * self.global_batch_size)
 
     @property
     def updates(self) -> float:
@@ -351,8 +351,8 @@ class EndToEndSpec(EvaluationSpec):
         # a checkpoint contains everything that training keeps in memory besides activations
         return workload.temporary_bytes / 2 + max(image * self.batch_size / workers, undo)
 
-    def for_rehearsal(self) -> Self:
-        return replace_settings(self, steps=REHEARSED_UPDATES)
+    def for_smoke_test(self) -> Self:
+        return replace_settings(self, steps=SMOKE_TEST_STEPS)
 
 
 class EvaluationConfig:

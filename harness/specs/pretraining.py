@@ -47,7 +47,7 @@ from harness.specs.style import AugmentationStyle, Interpolation, ViewStyle
 from harness.specs.views import ViewPair, ViewSpec
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
-REHEARSED_EPOCHS = 2
+SMOKE_TEST_EPOCHS = 2
 USUAL_EXCLUSIONS = "usual"  # the word in `optimizer.no_decay` that is no pattern
 
 # the targets that a moving average becomes with these decay rates; a custom class still needs the number
@@ -412,9 +412,9 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     def training_split(self) -> str:
         return self.data.split
 
-    def for_rehearsal(self) -> Self:
+    def for_smoke_test(self) -> Self:
         warmup = min(self.schedule.warmup_epochs, 1)
-        return replace(self, schedule=replace(self.schedule, epochs=REHEARSED_EPOCHS, warmup_epochs=warmup))
+        return replace(self, schedule=replace(self.schedule, epochs=SMOKE_TEST_EPOCHS, warmup_epochs=warmup))
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of a pretraining, and the disk space that it needs.

@@ -62,7 +62,6 @@ from harness.study.datasets import (
 )
 from harness.study.inputs import Importer
 from harness.study.references import NotImportedError, find_best_cell
-from harness.study.rehearsal import Rehearsal, rehearse_runs
 from harness.study.report import (
     Report,
     build_tables,
@@ -81,6 +80,7 @@ from harness.study.running import (
 from harness.study.search import declare_best, describe_later_runs, describe_winners
 from harness.study.selection import Request, Selection, Target, select_experiments, select_findings, select_request
 from harness.study.sharing import Source
+from harness.study.smoke_test import SmokeTestResult, run_smoke_test
 from harness.study.snapshots import refuse_useless_snapshots, warn_of_missing_snapshots
 from harness.study.sync import send_files, sync_results
 from harness.tracking.results import Results, read_results
@@ -282,12 +282,12 @@ class Study:
         return plan
 
     @hide_working_folder()
-    def smoke_test(self) -> Rehearsal:
+    def smoke_test(self) -> SmokeTestResult:
         """Execute a few updates of each form of run; runs that differ only in numbers such as a rate are one form."""
         self._require_home()
         self._execute_encoders()
         self._require_runs("smoke-test")
-        return rehearse_runs(self.selection, self.site, self._say)
+        return run_smoke_test(self.selection, self.site, self._say)
 
     @hide_working_folder()
     def run(self, *, debug: bool = False, redo_changed: bool | Callable[[], bool] = False) -> Report:

@@ -71,7 +71,7 @@ FEATURES_FOLDER = "features"  # the features that an encoder has computed for it
 # In HARNESS_HOME
 COMPILE_CHECKS_FOLDER = "compile_checks"  # whether compiled code gives the numbers of plain torch
 METHOD_CHECKS_FOLDER = "method_checks"  # a file for each custom method that has passed the method check
-REHEARSAL_FOLDER = "rehearsal"  # the short runs of `harness smoke-test`
+SMOKE_TEST_FOLDER = "smoke-test"  # the short runs of `harness smoke-test`
 
 
 class RecordError(ConfigError):
@@ -178,9 +178,9 @@ class RunsFolder:
         self.datasets = datasets
 
     @property
-    def rehearsed(self) -> RunsFolder:
+    def smoke_tests(self) -> RunsFolder:
         """Return the folder of the short runs that rehearsals have executed in the same home."""
-        return RunsFolder(self.path.parent / REHEARSAL_FOLDER / "runs")
+        return RunsFolder(self.path.parent / SMOKE_TEST_FOLDER / "runs")
 
     def run_folder(self, key: str) -> Path:
         """Return the folder of a run, which contains its spec and its attempts.

@@ -29,7 +29,7 @@ from tests.support import python_path
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
 from tests.support.messages import mentions
-from tests.support.planted_faults import assert_rehearsal_finds
+from tests.support.planted_faults import assert_smoke_test_finds
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
@@ -206,8 +206,8 @@ def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: st
 
 
 @pytest.mark.slow
-def test_a_rehearsal_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
-    assert_rehearsal_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
+def test_a_smoke_test_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
+    assert_smoke_test_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
 
 
 @pytest.mark.soak

@@ -100,10 +100,10 @@ def test_the_doctor_checks_gpus_loader_and_nccl(stand_in: Path, tmp_path: Path) 
 
 
 @pytest.mark.soak
-def test_a_rehearsal_in_bfloat16(stand_in: Path, tmp_path: Path) -> None:
+def test_a_smoke_test_in_bfloat16(stand_in: Path, tmp_path: Path) -> None:
     checkout = make_bfloat16_checkout(tmp_path)
     succeed(checkout, "smoke-test", *TABLE, **describe_gpus(stand_in, count=1))
-    found = read_records(checkout.home / "rehearsal")
+    found = read_records(checkout.home / "smoke-test")
     assert describe_machines(found) == {"pretrain": (MODELS["h100"].name, 1), "linear": (MODELS["h100"].name, 1)}
     assert {(record.state, record.spec["precision"]) for record in found.values()} == {("done", "bfloat16")}
 

@@ -138,7 +138,7 @@ ONE = Ranks.join(8, 8)
 @pytest.mark.soak
 def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
-    few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
+    few = replace(digits, max_images=80)  # 80 images of each of the two splits are 20 updates
     ended = []
     for name, online_knn in (("alone", None), ("watched", OnlineKnn(build_online_knn(SPEC, few, ONE, pytest.fail)))):
         task = Pretraining(SPEC, few, ONE, online_knn=online_knn)
@@ -157,7 +157,7 @@ def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_pat
 def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:
     encoder = ResNet("resnet_tiny")
     group = dist.ProcessGroup(dist.HashStore(), 0, 1)
-    measure = build_online_knn(SPEC, replace(digits, rehearsal_images=80), ONE, pytest.fail)
+    measure = build_online_knn(SPEC, replace(digits, max_images=80), ONE, pytest.fail)
     alone = measure(encoder)
     for layer in find_batch_norms(encoder):
         layer.group = group

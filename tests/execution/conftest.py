@@ -16,4 +16,4 @@ def few_images(monkeypatch: pytest.MonkeyPatch) -> None:
 
     These runs read validation images in place of the test split.
     """
-    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=192))
+    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=192))

@@ -281,13 +281,13 @@ def test_colours_that_cannot_be_compiled_are_an_error(
 
 
 @pytest.mark.slow
-def test_a_rehearsal_stores_the_verdict_for_the_real_runs(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+def test_a_smoke_test_stores_the_verdict_for_the_real_runs(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     real = replace(tiny[0], seed=7, schedule=replace(tiny[0].schedule, batch_size=256, bn_batch_size=128))
     compiles, note = decide_compilation(real, place)
     assert not compiles
     assert note is not None
-    key = write_spec(runs.rehearsed, tiny[0].for_rehearsal())
-    check(key, replace(place, runs=str(runs.rehearsed.path), rehearsal=True))
+    key = write_spec(runs.smoke_tests, tiny[0].for_smoke_test())
+    check(key, replace(place, runs=str(runs.smoke_tests.path), smoke_test=True))
     assert decide_compilation(real, place) == (True, None)
     with patch.object(compile_check, "device_name", return_value="another GPU"):
         assert not decide_compilation(real, place)[0]

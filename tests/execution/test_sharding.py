@@ -45,7 +45,7 @@ Homes = tuple[RunsFolder, RunsFolder]
 
 
 def open_excerpt(*where: Any) -> Dataset:
-    return replace(open_dataset(*where), rehearsal_images=IMAGES)
+    return replace(open_dataset(*where), max_images=IMAGES)
 
 
 def execute_with_a_resume(_rank: int, context: RunContext) -> None:

@@ -41,7 +41,7 @@ def constant_rate_spec(epochs: int) -> PretrainSpec:
 
 def open_twenty_images(name: str, folder: Path) -> Dataset:
     """Open 10 training and 10 validation images, so that the epochs end after 2, 5, 7 and 10 steps."""
-    return replace(open_dataset(name, folder), rehearsal_images=10)
+    return replace(open_dataset(name, folder), max_images=10)
 
 
 @pytest.fixture

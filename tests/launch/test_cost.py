@@ -46,7 +46,7 @@ from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
-from harness.tracking.records import REHEARSAL_FOLDER, Record, RunsFolder, write_spec
+from harness.tracking.records import SMOKE_TEST_FOLDER, Record, RunsFolder, write_spec
 from tests.support.runs.small_pretrainings import initial_state
 from tests.support.tiers import soak_except
 
@@ -440,14 +440,14 @@ def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expande
     assert device_seconds(record, a100) == 900
 
 
-def test_a_rehearsed_speed_is_that_of_all_similar_runs(
+def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
-    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
+    smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
-        write_spec(rehearsal, spec)
-        rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
+        write_spec(smoke_test, spec)
+        smoke_test.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
     (speed,) = measured_speeds(runs, a100).values()
     flops = sum(
         spec.workload(read_network_costs(), {}).flops / spec.updates
@@ -457,22 +457,22 @@ def test_a_rehearsed_speed_is_that_of_all_similar_runs(
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 
 
-def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
+def test_a_smoke_tested_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
     replicate = expand_table("3", "laptop", 1, "linear_byol_pets").replicates[0]
-    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
+    smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec in (replicate.encoder, replicate.evaluation):
-        write_spec(rehearsal, spec)
-    rehearsal.write(write(replicate.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
+        write_spec(smoke_test, spec)
+    smoke_test.write(write(replicate.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 
-def test_a_rehearsed_probe_on_cached_features_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
+def test_a_smoke_tested_probe_on_cached_features_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
     replicate = expand_table("5b", "laptop", 1, "byol").replicates[0]
     probe = replace(replicate.evaluation, augment=False)
-    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
+    smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec in (replicate.encoder, probe):
-        write_spec(rehearsal, spec)
-    rehearsal.write(write(probe, "done", cost={"update_s": 1.0}, **ON_A100))
+        write_spec(smoke_test, spec)
+    smoke_test.write(write(probe, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
-from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
+from harness.config.smoke_test import map_short_to_full_keys, shorten_for_smoke_test
 from harness.core.errors import ConfigError
 from harness.launch.gpus import (
     ClusterGpus,
@@ -25,8 +25,8 @@ from harness.launch.gpus import (
 )
 from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
 from harness.launch.plan import Plan, PlannedRun, make_plan
-from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, read_site
+from harness.launch.smoke_test import FullRuns
 from harness.tracking.records import CLASSIFIER_FILE, Record, RunsFolder
 from tests.support.messages import raises_naming
 
@@ -148,16 +148,16 @@ def test_a_begun_run_keeps_its_number_of_gpus_if_it_can(
     assert predict_resources(planned(table), site, ClusterGpus(64, 80))[key].workers == workers
 
 
-def test_a_rehearsal_gets_the_resources_of_the_full_runs(table5b: Plan, site: Site) -> None:
+def test_a_smoke_test_gets_the_resources_of_the_full_runs(table5b: Plan, site: Site) -> None:
     once = expand_table("5b", "imagenet", seeds=1)
     gpus = ClusterGpus(256, 80.0, cores_per_gpu=12)  # here one seed alone would get more
-    short = shorten_for_rehearsal([once])
+    short = shorten_for_smoke_test([once])
     full_keys = map_short_to_full_keys(short, [once])
-    rehearsed = RehearsedRuns(table5b, full_keys).choose_resources(site, gpus)
-    assert RehearsedRuns(finish(table5b, lambda _: True), full_keys).choose_resources(site, gpus) == rehearsed
+    smoke_tests = FullRuns(table5b, full_keys).choose_resources(site, gpus)
+    assert FullRuns(finish(table5b, lambda _: True), full_keys).choose_resources(site, gpus) == smoke_tests
     real = choose_resources(table5b, site, gpus)
     for quick, replicate in zip(short[0].replicates, once.replicates, strict=True):
-        assert [rehearsed[key] for key in quick.keys] == [real[key] for key in replicate.keys]
+        assert [smoke_tests[key] for key in quick.keys] == [real[key] for key in replicate.keys]
 
 
 @pytest.mark.parametrize("count", [1, 64])
@@ -266,4 +266,4 @@ def test_scoring_a_classifier_again_takes_one_gpu_and_little_time(
     assert find_fewest_gpus(plan, run, 80.0)[0] == resources.pop(run.key).workers == 1
     assert resources == predict_resources(without_classifier, site, gpus)
     assert plan.dataset_footprints() == without_classifier.dataset_footprints()
-    assert RehearsedRuns(plan, {"short": run.key}).choose_resources(site, gpus)["short"].workers > 1
+    assert FullRuns(plan, {"short": run.key}).choose_resources(site, gpus)["short"].workers > 1

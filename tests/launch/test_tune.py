@@ -56,12 +56,12 @@ def on_gpus(count: int) -> Resources:
 class Handout:
     """Asks a searcher for trials as Tune does, on nodes that only report their resources."""
 
-    def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder, rehearsal: bool = False) -> None:
+    def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder, smoke_test: bool = False) -> None:
         self.queue = RunQueue(plan, runs)
         self.said = list[str]()
         self.keys = [run.key for run in plan.missing]
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
-        self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", rehearsal=rehearsal), folder, {})
+        self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", smoke_test=smoke_test), folder, {})
         self.searcher = tune.PlanSearcher(self.queue, resources, self.setup, self.said.append)
         self.configs: dict[str, dict[str, Any]] = {}
         self._trial_ids: dict[int, str] = {}
@@ -106,10 +106,10 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
 def hand_out(planned: Planning, runs: RunsFolder, tmp_path: Path, nodes: object) -> Callable[..., Handout]:
     """Return a function that queues pretrainings of Table 5b, one for each width."""
 
-    def make(*widths: int, rehearsal: bool = False) -> Handout:
+    def make(*widths: int, smoke_test: bool = False) -> Handout:
         plan = planned(expand_table("5b", "laptop", seeds=3))
         pretrainings = tuple(run for run in plan.runs if run.spec.is_pretraining)[: len(widths)]
-        return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs, rehearsal)
+        return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs, smoke_test)
 
     return make
 
@@ -204,11 +204,11 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
     assert trials.queue.ended == {trials.keys[0]: "failed"}
 
 
-def test_a_rehearsed_run_earns_no_retry_by_a_checkpoint(
+def test_a_smoke_tested_run_earns_no_retry_by_a_checkpoint(
     hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
 ) -> None:
-    trials = hand_out(1, rehearsal=True)
-    for update in range(tune.REHEARSAL_RETRIES + 1):
+    trials = hand_out(1, smoke_test=True)
+    for update in range(tune.SMOKE_TEST_RETRIES + 1):
         assert trials.start() == [0]
         leave_checkpoint(hold(trials.keys[0]), update)
         trials.end(0, "running", error=True)

@@ -45,7 +45,7 @@ class Whitened(Method):
 def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
     monkeypatch.setattr(Study, "report", lambda _: Report({}))
-    monkeypatch.setattr("harness.study.rehearsal.ensure_datasets", lambda *_: pytest.fail("it went on"))
+    monkeypatch.setattr("harness.study.smoke_test.ensure_datasets", lambda *_: pytest.fail("it went on"))
 
 
 @pytest.mark.parametrize(
@@ -142,11 +142,11 @@ def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]
 
 
 @pytest.mark.soak
-def test_a_rehearsal_finds_the_given_weights() -> None:
+def test_a_smoke_test_finds_the_given_weights() -> None:
     """Check that the method check, which builds the encoder as a run does, finds the import in the rehearsal's home."""
     write_python_encoder(Path("net.py"))
     write_module_method(Path())
     declare([*SWEEP.split(), "--set", "model.weights=net.py", "--name", "further"])
     with pytest.raises(pytest.fail.Exception, match="it went on"):
         main(["smoke-test", "further"])
-    assert len(list((read_site().rehearsal.home / METHOD_CHECKS_FOLDER).iterdir())) == 1
+    assert len(list((read_site().smoke_test.home / METHOD_CHECKS_FOLDER).iterdir())) == 1

@@ -15,13 +15,13 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import Experiment
 from harness.config.modifiers import modify_experiment
-from harness.config.rehearsal import shorten_for_rehearsal
+from harness.config.smoke_test import shorten_for_smoke_test
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
 from harness.reporting.table import Table
 from harness.specs.encoders import ImportedEncoderSpec
-from harness.study import references, rehearsal
+from harness.study import references, smoke_test
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import Record, write_spec
@@ -157,12 +157,12 @@ def test_classification_takes_a_foreign_encoder(
     write_folder(own_checkout / "theirs", family)
     name = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name
     real = read_site()
-    context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")
+    context = RunContext(runs=str(real.smoke_test.runs.path), data=str(data), commit="test")
     for evaluation in evaluations:
         study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})
-        short = shorten_for_rehearsal(study.selection.requested)
-        plan = rehearsal._reset_and_plan(short, "laptop", real.rehearsal, real.runs)
+        short = shorten_for_smoke_test(study.selection.requested)
+        plan = smoke_test._reset_and_plan(short, "laptop", real.smoke_test, real.runs)
         assert {run.cost.shape.image_size for run in plan.runs} == {IMAGE_SIZE}
-        records = [execute_run(write_spec(real.rehearsal.runs, run.spec), context) for run in plan.runs]
+        records = [execute_run(write_spec(real.smoke_test.runs, run.spec), context) for run in plan.runs]
         assert {record.state for record in records} == {"done"}, evaluation
         assert records[-1].results

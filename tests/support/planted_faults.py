@@ -32,7 +32,7 @@ def problems_by_row(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
     return {re.findall(r"table5b:(\w+)", line)[0]: line for line in reversed(lines)}
 
 
-def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str) -> None:
+def assert_smoke_test_finds(rows: tuple[str, ...], folder: Path, **variables: str) -> None:
     """Rehearse a table with these rows of CELLS, and check that the fault of each row is reported."""
     checkout = Checkout(folder, cells={row: CELLS[row] for row in rows})
     checkout.plant(

@@ -91,7 +91,7 @@ def test_workers_ranks_accumulation_and_resuming_change_no_view(
 
 def test_every_seed_epoch_image_view_and_generator_has_other_random_numbers(tmp_path: Path, digits: Dataset) -> None:
     spec, file = write_transform(tmp_path, RANDOM)
-    few = replace(digits, rehearsal_images=2)  # of the train and of the validation split
+    few = replace(digits, max_images=2)  # of the train and of the validation split
     batches = [batch for seed in (0, 1) for batch in load(replace(spec, seed=seed), file, few, BatchPlan(4, 4))]
     assert len({frozenset(batch.images.tolist()) for batch in batches}) == 1
     assert len(join_views(*batches).unique()) == 2 * 2 * 4 * 2 * 3

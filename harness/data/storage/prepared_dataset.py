@@ -43,18 +43,18 @@ class Dataset:
     """A prepared dataset, opened for reading.
 
     A split is called `train`, `valid`, `train+valid` or `test`, or has the name of a file in `lists/`. `local_copy` is
-    called each time that a file is needed, and returns the path of the copy that should be read. `rehearsal_images` is
+    called each time that a file is needed, and returns the path of the copy that should be read. `max_images` is
     the largest number of images per split in a rehearsal, which tests a run with a few updates. A rehearsal reads
     validation images in place of the test split. Its images are evenly spaced, so that every class occurs, unless
-    `rehearsal_start` is set: then they begin at this place in a fixed random order of the split.
+    `subset_start` is set: then they begin at this place in a fixed random order of the split.
     """
 
     folder: Path
     manifest: Manifest
     facts: DatasetFacts
     local_copy: Callable[[Path], Path] = no_local_copy
-    rehearsal_images: int | None = None
-    rehearsal_start: int | None = None
+    max_images: int | None = None
+    subset_start: int | None = None
 
     @property
     def classes(self) -> int:
@@ -105,18 +105,18 @@ class Dataset:
         return np.stack(rows)
 
     def _take_excerpt(self, numbers: Integers) -> Integers:
-        most = self.rehearsal_images
+        most = self.max_images
         if most is None or len(numbers) <= most:
             return numbers
-        if self.rehearsal_start is None:
+        if self.subset_start is None:
             return numbers[np.linspace(0, len(numbers) - 1, most).astype(np.int64)]
-        return np.roll(np.random.default_rng(0).permutation(numbers), -self.rehearsal_start)[:most]
+        return np.roll(np.random.default_rng(0).permutation(numbers), -self.subset_start)[:most]
 
     def _load_lists(self, parts: Sequence[str]) -> list[Integers]:
         return [load_image_list(self.folder, self.manifest, part) for part in parts]
 
     def _list_names(self, split: str) -> tuple[str, ...]:
-        if split == "test" and self.rehearsal_images:
+        if split == "test" and self.max_images:
             split = "valid"
         parts = COMBINED_SPLITS.get(split, (split,))
         if not all(part in self.manifest.lists for part in parts):

@@ -107,8 +107,8 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
         )
         return Workload(shape, 2.0 * multiply_adds, PARAMETER_BYTES * self.checkpoint_copies * network.parameters)
 
-    def for_rehearsal(self) -> Self:
-        return replace_settings(super().for_rehearsal(), warmup_steps=min(self.warmup_steps, 1))
+    def for_smoke_test(self) -> Self:
+        return replace_settings(super().for_smoke_test(), warmup_steps=min(self.warmup_steps, 1))
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "boxes")

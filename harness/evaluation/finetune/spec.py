@@ -79,8 +79,8 @@ class FinetuneSpec(CandidateSpec):
             return workload
         return replace(workload, kept_bytes=workload.temporary_bytes // self.checkpoint_copies)
 
-    def for_rehearsal(self) -> Self:
-        return replace(super().for_rehearsal(), hopeless_points=None)
+    def for_smoke_test(self) -> Self:
+        return replace(super().for_smoke_test(), hopeless_points=None)
 
     def with_training_images(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images.

@@ -144,7 +144,7 @@ def build_online_knn(
     The function works on a copy of the encoder, so the pretraining does not change.
     """
     most = max_online_images(spec)
-    dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))
+    dataset = replace(dataset, max_images=min(dataset.max_images or most, most))
 
     def accuracies(encoder: Encoder) -> dict[str, float]:
         copied = copy_network(encoder).float().eval()

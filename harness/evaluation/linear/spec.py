@@ -159,7 +159,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
         work = self.workload(costs, others)
         return usual + 2 * work.kept_bytes + PARAMETER_BYTES * costs.encoder(work.shape).parameters
 
-    def for_rehearsal(self) -> Self:
+    def for_smoke_test(self) -> Self:
         return replace(self, epochs=1)
 
     def check(self) -> None:

@@ -17,7 +17,7 @@ from harness.specs.metrics import MAP11, MEAN_PER_CLASS, TOP1, TOP5
 # assumed number of times that each fit reads all features; a rough number is enough, because computing the features
 # takes most of the time
 PASSES_PER_FIT = 20
-REHEARSED_STRENGTHS = 2
+SMOKE_TEST_STRENGTHS = 2
 FOLDS = 5
 # Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
 # a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
@@ -119,8 +119,8 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         pass_bytes = super().gpu_bytes(costs, others, workers, recomputes)
         return max(pass_bytes, PARAMETER_BYTES * encoder.parameters + fits)
 
-    def for_rehearsal(self) -> Self:
-        count = min(self.strengths.count, REHEARSED_STRENGTHS)
+    def for_smoke_test(self) -> Self:
+        count = min(self.strengths.count, SMOKE_TEST_STRENGTHS)
         return replace(self, strengths=replace(self.strengths, count=count))
 
     def check(self) -> None:

@@ -119,13 +119,13 @@ def test_damaged_files_are_found_on_opening(copy: Path) -> None:
         open_dataset("digits", copy)
 
 
-def test_a_rehearsal_reads_few_images_and_no_test_images(digits: Dataset) -> None:
+def test_a_smoke_test_reads_few_images_and_no_test_images(digits: Dataset) -> None:
     """Check that a dataset in a rehearsal has few images, and uses validation images instead of test images."""
-    short = replace(digits, rehearsal_images=100)
+    short = replace(digits, max_images=100)
     assert [len(short.positions(split)) for split in ("train", "valid", "train+valid", "test")] == [100, 100, 200, 100]
     assert set(short.image_numbers("train").tolist()) < set(digits.image_numbers("train").tolist())
     assert short.beton_path("test") == digits.beton_path("valid")
     np.testing.assert_array_equal(short.image_numbers("test"), short.image_numbers("valid"))
     stored = Beton(short.beton_path("train"))
     np.testing.assert_array_equal(stored.indices[short.positions("train")], short.image_numbers("train"))
-    np.testing.assert_array_equal(replace(digits, rehearsal_images=10**6).positions("train"), digits.positions("train"))
+    np.testing.assert_array_equal(replace(digits, max_images=10**6).positions("train"), digits.positions("train"))

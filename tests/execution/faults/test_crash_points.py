@@ -122,9 +122,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
     folder = Path(place.runs)
     counts = Counter[str]()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)
-        )
+        patch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=IMAGES))
         patch.setattr(run_observer, "FILE_INTERVAL_S", 0.0)  # the operations must not depend on the machine's speed
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
         if how == "torn":  # a torn lease names no process, so it has to expire

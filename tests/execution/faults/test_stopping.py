@@ -51,7 +51,7 @@ def test_a_resumed_pretraining_and_its_resumed_evaluation_are_bit_identical_to_u
     runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Stop each run after 3 of its 8 steps, inside the first of two epochs; compare results, curves and all state."""
-    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=16))
+    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=16))
     pretraining = pretrain_spec(BYOL, update=8, statistics=8, epochs=2)
     whole = RunsFolder(tmp_path / "uninterrupted")
     for spec in (pretraining, replace(tiny[1], subject=run_key(pretraining), batch_size=4, epochs=2)):

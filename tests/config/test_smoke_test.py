@@ -8,7 +8,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
-from harness.config.rehearsal import shorten_for_rehearsal
+from harness.config.smoke_test import shorten_for_smoke_test
 from harness.evaluation.linear.spec import LinearSpec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.pretraining import PretrainSpec
@@ -21,7 +21,7 @@ from tests.support.tiers import soak_except
 @pytest.mark.parametrize("table", soak_except(table_ids(), "2a", "4a", "4b", "5b", "13", "extras"))
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     whole = expand_table(table, profile, seeds=1)
-    (short,) = shorten_for_rehearsal([whole])
+    (short,) = shorten_for_smoke_test([whole])
     assert [replicate.cell for replicate in short.replicates] == [replicate.cell for replicate in whole.replicates]
     assert 0 < len(short.runs()) <= len(whole.runs())
     assert not short.runs().keys() & whole.runs().keys()
@@ -37,10 +37,10 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 
     For Table 5b at the paper's scale, eight short pretrainings and one short evaluation are enough.
     """
-    (short,) = shorten_for_rehearsal([expand_table("5b", "imagenet", seeds=1)])
+    (short,) = shorten_for_smoke_test([expand_table("5b", "imagenet", seeds=1)])
     kinds = [spec.kind for spec in short.runs().values()]
     assert (kinds.count("pretrain"), kinds.count("linear")) == (8, 1)
-    (five_a,) = shorten_for_rehearsal([expand_table("5a", "imagenet", seeds=1)])
+    (five_a,) = shorten_for_smoke_test([expand_table("5a", "imagenet", seeds=1)])
     assert sum(isinstance(spec, PretrainSpec) for spec in five_a.runs().values()) == 3, (
         "there are three forms: tau is 0, 1, or between them"
     )
@@ -53,5 +53,5 @@ def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None
     assert isinstance(replicate.evaluation, LinearSpec)
     other = replace(replicate.evaluation, **{field: {"batch_size": 2048, "learning_rates": (0.1, 0.2)}[field]})
     both = replace(whole, replicates=(replicate, replace(replicate, cell="other", evaluation=other)))
-    (short,) = shorten_for_rehearsal([both])
+    (short,) = shorten_for_smoke_test([both])
     assert len({one.evaluation_key for one in short.replicates}) == 2

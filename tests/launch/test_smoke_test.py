@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand_table
-from harness.config.rehearsal import shorten_for_rehearsal
+from harness.config.smoke_test import shorten_for_smoke_test
 from harness.launch.estimate import plan_runs
 from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
-from harness.launch.rehearse import assign_images, describe_duration
 from harness.launch.site import Site
+from harness.launch.smoke_test import assign_images, describe_duration
 from tests.support.messages import mentions
 
 
@@ -21,7 +21,7 @@ from tests.support.messages import mentions
 def short_runs(tmp_path: Path) -> tuple[PlannedRun, ...]:
     """Return the eight pretrainings and the evaluation that rehearse Table 5b on ImageNet."""
     site = Site(home=tmp_path / "home", data=tmp_path / "data", tracking_uri="", ray_address=None)
-    return plan_runs(shorten_for_rehearsal([expand_table("5b", "imagenet", seeds=1)]), "imagenet", site).missing
+    return plan_runs(shorten_for_smoke_test([expand_table("5b", "imagenet", seeds=1)]), "imagenet", site).missing
 
 
 def test_imagenet_has_new_images_for_every_run(short_runs: tuple[PlannedRun, ...]) -> None:

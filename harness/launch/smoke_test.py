@@ -10,8 +10,8 @@ from harness.execution.context import RunContext
 from harness.launch.gpus import ClusterGpus, Resources, predict_resources
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site
-from harness.specs.base import REHEARSED_UPDATES
-from harness.specs.pretraining import REHEARSED_EPOCHS
+from harness.specs.base import SMOKE_TEST_STEPS
+from harness.specs.pretraining import SMOKE_TEST_EPOCHS
 
 # The least and the most minutes in which a run on GPUs starts its processes and compiles. Predicted, not measured.
 START_MINUTES = (2, 4)
@@ -19,7 +19,7 @@ RANK_TIMEOUT_S = 300.0  # for a process that does not answer; full runs wait lon
 
 
 @dataclass(frozen=True)
-class RehearsedRuns:
+class FullRuns:
     """The full runs that a rehearsal tries in short versions."""
 
     plan: Plan
@@ -38,8 +38,8 @@ def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext
     """Return the settings with which the short runs are executed."""
     return replace(
         context,
-        rehearsal=True,
-        rehearsal_starts=assign_images(runs),
+        smoke_test=True,
+        smoke_test_starts=assign_images(runs),
         snapshot_epochs={},
         silent_rank_s=RANK_TIMEOUT_S,
         checkpoint_seconds=0.0,
@@ -56,7 +56,7 @@ def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
     for run in runs:
         if run.spec.global_batch_size:
             starts[run.key] = taken[run.dataset]
-            taken[run.dataset] += run.spec.rehearsed_images
+            taken[run.dataset] += run.spec.smoke_test_images
     return starts
 
 
@@ -73,8 +73,8 @@ def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resource
     device_hours = 0.0
     for run in runs:
         if run.spec.updates:
-            epochs = REHEARSED_EPOCHS if run.spec.is_pretraining else 1
-            updates = REHEARSED_UPDATES * epochs
+            epochs = SMOKE_TEST_EPOCHS if run.spec.is_pretraining else 1
+            updates = SMOKE_TEST_STEPS * epochs
             device_hours += run.cost.device_hours * min(1.0, updates / run.spec.updates)
     least, most = (in_a_row * minutes + 60 * device_hours / gpus for minutes in START_MINUTES)
     return f"predicted {least:.0f} to {most:.0f} minutes, most of them to start and compile runs {len(starts)} times"

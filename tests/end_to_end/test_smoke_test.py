@@ -12,7 +12,7 @@ from harness.data.storage.manifest import FORMAT_VERSION
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.messages import mentions
-from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems_by_row
+from tests.support.planted_faults import CELLS, assert_smoke_test_finds, problems_by_row
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -24,13 +24,13 @@ def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
     The faults are an encoder that cannot be saved, a disk without space for checkpoints, a process that dies, and an
     evaluation that cannot read its images. test_nodes.py tests the first fault alone, on a cluster.
     """
-    assert_rehearsal_finds(tuple(CELLS), tmp_path)
+    assert_smoke_test_finds(tuple(CELLS), tmp_path)
 
 
 @pytest.mark.soak
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
-    checkout.change("launch/rehearse.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
+    checkout.change("launch/smoke_test.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
         "        loss, outputs = train_step(",
@@ -43,7 +43,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     found = problems_by_row(ended)
     assert PROCESS_DIED in found["dying"]
     assert "Timed out" in found["hanging"]
-    assert not list(checkout.home.glob("rehearsal/runs/*/attempt-3")), "a rehearsal tries a run again only once"
+    assert not list(checkout.home.glob("smoke-test/runs/*/attempt-3")), "a rehearsal tries a run again only once"
 
 
 @pytest.mark.soak
@@ -56,13 +56,13 @@ def test_a_sound_table_is_trained_killed_resumed_and_timed(tmp_path: Path) -> No
     checkout = Checkout(tmp_path)
     ended = checkout.harness("smoke-test", "table5b", HARNESS_DEVICES="2")
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    runs = RunsFolder(checkout.home / "rehearsal" / "runs")
+    runs = RunsFolder(checkout.home / "smoke-test" / "runs")
     records = [record for record in map(runs.read, runs.keys()) if record]
     assert [record.state for record in records] == ["done"] * 4
     pretrainings = [record for record in records if record.kind == "pretrain"]
     assert {record.environment["world"] for record in pretrainings} == {2}
     assert all(record.cost["update_s"] > 0 for record in pretrainings)
-    assert (checkout.home / "rehearsal" / "killed").exists()
+    assert (checkout.home / "smoke-test" / "killed").exists()
     plan = json.loads(checkout.harness("plan", "table5b", "--json").stdout)
     assert any(speed["measured_runs"] for speed in plan["speeds"])
 

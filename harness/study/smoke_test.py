@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from harness.config.expanded_table import ExpandedTable
-from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
+from harness.config.smoke_test import map_short_to_full_keys, shorten_for_smoke_test
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
 from harness.core.text import Say, pluralize
@@ -17,8 +17,8 @@ from harness.launch.estimate import plan_runs
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.progress import run_title
-from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, check_site_writable, check_tables_writable
+from harness.launch.smoke_test import FullRuns
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.base import EncoderSpec
@@ -32,7 +32,7 @@ from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsF
 
 
 @dataclass(frozen=True)
-class Rehearsal:
+class SmokeTestResult:
     """The problems that a rehearsal has found, its short runs with their records, and the GPUs that it has seen."""
 
     problems: list[str]
@@ -41,20 +41,20 @@ class Rehearsal:
     gpus: ClusterGpus = field(repr=False)
 
 
-def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
+def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResult:
     """Execute short runs with the resources of the full ones, in a home of their own, and write their tables."""
     profile = selection.profile
-    site = real.rehearsal
-    folder = report_folder(f"{profile}-rehearsal")
+    site = real.smoke_test
+    folder = report_folder(f"{profile}-smoke-test")
     check_site_writable(real)
     check_tables_writable(folder)
     once = [one.with_first_seeds(1) for one in selection.requested]
-    short = shorten_for_rehearsal(once)
-    with hold_lease(site.home / ".lease", partial(_refuse_second_rehearsal, site)):
+    short = shorten_for_smoke_test(once)
+    with hold_lease(site.home / ".lease", partial(_refuse_second_smoke_test, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)
         check_custom_methods(plan, site, say, {})
         say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
-        runs = RehearsedRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
+        runs = FullRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(short, plan.runs, site)
         for expansion in short:
@@ -63,10 +63,10 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         records = site.runs.read_all(run.key for run in plan.runs)
         for key in records:
             _delete_large_files(site.runs, key)
-    return Rehearsal(problems, plan, records, gpus)
+    return SmokeTestResult(problems, plan, records, gpus)
 
 
-def _refuse_second_rehearsal(site: Site) -> None:
+def _refuse_second_smoke_test(site: Site) -> None:
     raise ConfigError(f"another rehearsal is running in {site.home}; wait until it ends")
 
 
@@ -88,7 +88,7 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
     return plan_runs(short, profile, site, measured=False)
 
 
-def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -> tuple[list[str], ClusterGpus]:
+def _execute_short_runs(plan: Plan, runs: FullRuns, site: Site, say: Say) -> tuple[list[str], ClusterGpus]:
     """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
     ready = ensure_datasets(plan, site, say)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}

@@ -1,4 +1,4 @@
-"""Test what a rehearsal makes of the records of its short runs; end_to_end/test_rehearsal.py executes them."""
+"""Test what a rehearsal makes of the records of its short runs; end_to_end/test_smoke_test.py executes them."""
 
 from __future__ import annotations
 

@@ -15,24 +15,24 @@ from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 
 # this note is shown below tables that were made from a rehearsal
-_REHEARSAL_NOTE = (ReplacedSetting("rehearsal", None, "a few updates on a part of the images"),)
+_SMOKE_TEST_NOTE = (ReplacedSetting("smoke test", None, "a few updates on a part of the images"),)
 _LENGTH_SETTINGS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
 _IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 
-def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
+def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
     """Return the same tables, in which every run is replaced by a short run that stands for it."""
     encoders: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
     def shorten(replicate: CellReplicate) -> CellReplicate:
-        encoder = encoders.setdefault(_rehearsal_signature(replicate.encoder), replicate.encoder.for_rehearsal())
+        encoder = encoders.setdefault(_smoke_test_signature(replicate.encoder), replicate.encoder.for_smoke_test())
         key = run_key(encoder)
-        evaluation = replicate.evaluation.for_rehearsal()
+        evaluation = replicate.evaluation.for_smoke_test()
         candidates = replicate.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if replicate.evaluation_key != replicate.encoder_key:
-            signatures = [_rehearsal_signature(run) for run in (replicate.evaluation, *candidates[:1])]
+            signatures = [_smoke_test_signature(run) for run in (replicate.evaluation, *candidates[:1])]
             signature = f"{encoder.kind} {encoder.architecture} {encoder.cost_name} {signatures}"
             short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
             evaluation, candidates = evaluations.setdefault(signature, short)
@@ -43,7 +43,7 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
             evaluation=evaluation,
             evaluation_key=run_key(evaluation),
             candidates=candidates,
-            replaced=_REHEARSAL_NOTE,
+            replaced=_SMOKE_TEST_NOTE,
         )
 
     return [replace(expansion, replicates=tuple(map(shorten, expansion.replicates))) for expansion in expansions]
@@ -61,7 +61,7 @@ def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[Expand
     return full_keys
 
 
-def _rehearsal_signature(spec: Spec) -> str:
+def _smoke_test_signature(spec: Spec) -> str:
     """Return a text that is equal for two runs if a single short run can test both.
 
     The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
@@ -85,9 +85,9 @@ def _short_evaluation(
 
     An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
     """
-    short = replace_settings(evaluation.for_rehearsal(), subject=subject)
+    short = replace_settings(evaluation.for_smoke_test(), subject=subject)
     if not candidates:
         return short, ()
     ends = dict.fromkeys((candidates[0], candidates[-1]))
-    kept = tuple(replace_settings(run.for_rehearsal(), subject=subject) for run in ends)
+    kept = tuple(replace_settings(run.for_smoke_test(), subject=subject) for run in ends)
     return replace_settings(short, candidates=tuple(map(run_key, kept))), kept

@@ -13,15 +13,15 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expand import expand_table
-from harness.config.rehearsal import shorten_for_rehearsal
+from harness.config.smoke_test import shorten_for_smoke_test
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import run_observer
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import KILLED_FILE, RunContext
 from harness.execution.run import DiskFullError, execute_run
-from harness.execution.run_observer import CheckpointLostError, RehearsalObserver
+from harness.execution.run_observer import CheckpointLostError, SmokeTestObserver
 from harness.specs import base
-from harness.specs.base import REHEARSED_UPDATES
+from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, write_spec
 from harness.training.batches import TrainingBatch, ViewFeed
@@ -35,24 +35,24 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
-def rehearsal(runs: RunsFolder, place: RunContext) -> RunContext:
+def smoke_test(runs: RunsFolder, place: RunContext) -> RunContext:
     """Return the context of a rehearsal that has already killed one of its runs on purpose."""
     runs.path.mkdir()
     (runs.path.parent / KILLED_FILE).touch()
-    return replace(place, rehearsal=True, checkpoint_seconds=0.0)
+    return replace(place, smoke_test=True, checkpoint_seconds=0.0)
 
 
 @pytest.mark.slow
-def test_a_rehearsed_run_is_interrupted_once(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+def test_a_smoke_tested_run_is_interrupted_once(
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(base, "REHEARSAL_IMAGES", 256)
-    monkeypatch.setattr(base, "REHEARSED_UPDATES", 4)
+    monkeypatch.setattr(base, "SMOKE_TEST_IMAGES", 256)
+    monkeypatch.setattr(base, "SMOKE_TEST_STEPS", 4)
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped) as stopped:
-        execute_run(key, rehearsal)
+        execute_run(key, smoke_test)
     assert stopped.value.step == 1
-    record = execute_run(key, rehearsal)
+    record = execute_run(key, smoke_test)
     schedule, images = tiny[0].schedule, 256 + 200  # a rehearsal uses 256 training images and all 200 validation images
     expected = total_updates(schedule.epochs, images, schedule.batch_size)
     assert (record.state, record.cost["updates"]) == ("done", expected)
@@ -84,7 +84,7 @@ class SlowLoader:
 
 @pytest.mark.slow
 def test_a_slow_loader_sets_the_reported_pace(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a pretraining and an evaluation report the loader's pace, not that of batches decoded in advance."""
     schedule = replace(tiny[0].schedule, batch_size=32, bn_batch_size=32)  # more than 32 updates
@@ -95,23 +95,23 @@ def test_a_slow_loader_sets_the_reported_pace(
     monkeypatch.setattr(ViewFeed, "stalled_ms", lambda _: loader.stalled_ms())
     monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now, time=time.time))
     with pytest.raises(Stopped):
-        execute_run(key, rehearsal)
+        execute_run(key, smoke_test)
     evaluation = write_spec(runs, replace(tiny[1], subject=key, batch_size=32))
-    costs = [execute_run(run, rehearsal).cost for run in (key, evaluation)]
+    costs = [execute_run(run, smoke_test).cost for run in (key, evaluation)]
     assert [cost["update_s"] for cost in costs] == pytest.approx([0.4, 0.4])
     assert [cost["stalled_s"] for cost in costs] == pytest.approx([0.3, 0.3])
 
 
 def test_timed_updates_read_new_images(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(base, "REHEARSAL_IMAGES", 1)
+    monkeypatch.setattr(base, "SMOKE_TEST_IMAGES", 1)
     schedule = replace(tiny[0].schedule, batch_size=8, bn_batch_size=8)
     specs = [
         replace(tiny[0], seed=seed, schedule=schedule, data=replace(tiny[0].data, split="train")) for seed in (0, 1)
     ]
     keys = [write_spec(runs, spec) for spec in specs]
-    context = replace(rehearsal, rehearsal_starts={keys[0]: 0, keys[1]: 8 * REHEARSED_UPDATES})
+    context = replace(smoke_test, smoke_test_starts={keys[0]: 0, keys[1]: 8 * SMOKE_TEST_STEPS})
     read: list[int] = []
     for key, spec in zip(keys, specs, strict=True):
         run = start_run(key, context, lambda: False)
@@ -119,19 +119,19 @@ def test_timed_updates_read_new_images(
         assert run.attempt is not None
         run.attempt.release()
         feed = ViewFeed(spec, (spec.data.views.first,), run.dataset, run.ranks)
-        read += [image for step in range(REHEARSED_UPDATES) for image in feed.expected_images(step)]
+        read += [image for step in range(SMOKE_TEST_STEPS) for image in feed.expected_images(step)]
         feed.close()
-    assert len(set(read)) == len(read) == 2 * 8 * REHEARSED_UPDATES
+    assert len(set(read)) == len(read) == 2 * 8 * SMOKE_TEST_STEPS
 
 
-@pytest.mark.usefixtures("rehearsal")
+@pytest.mark.usefixtures("smoke_test")
 def test_several_workers_are_not_started_again(runs: RunsFolder) -> None:
     """Check that, once one run was killed, a run with several workers is not interrupted: its start takes minutes."""
     folder = runs.path / "key" / "attempt-1"
     folder.mkdir(parents=True)
 
     def stops_after_an_update() -> bool:
-        observer = RehearsalObserver(folder, lambda: None, lambda: False, interrupts=True)
+        observer = SmokeTestObserver(folder, lambda: None, lambda: False, interrupts=True)
         observer.progress(TrainingProgress(done=1, total=64, seconds=1.0, resumed_at=0))
         return observer.stopping()
 
@@ -142,46 +142,46 @@ def test_several_workers_are_not_started_again(runs: RunsFolder) -> None:
 
 @pytest.mark.slow
 def test_a_copy_to_the_node_is_not_interrupted(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, tmp_path: Path
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, tmp_path: Path
 ) -> None:
     """Check that the interruption waits for the first checkpoint, although a copy also asks whether to stop."""
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     with pytest.raises(Stopped) as stopped:
-        execute_run(write_spec(runs, tiny[0]), replace(rehearsal, scratch=str(scratch)))
+        execute_run(write_spec(runs, tiny[0]), replace(smoke_test, scratch=str(scratch)))
     assert stopped.value.step == 1
     assert [copy.name for copy in scratch.rglob("*.beton")] == ["train.beton"]
 
 
 @pytest.mark.slow
-def test_a_rehearsed_choice_finds_the_network_of_its_candidate(runs: RunsFolder, place: RunContext) -> None:
+def test_a_smoke_tested_choice_finds_the_network_of_its_candidate(runs: RunsFolder, place: RunContext) -> None:
     """Check that short fine-tunings with few labels still save the network that their choice tests (Table 2a)."""
-    (table,) = shorten_for_rehearsal([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
+    (table,) = shorten_for_smoke_test([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
     replicate = table.replicates[0]
     write_spec(runs, replicate.encoder)
     records = [execute_run(write_spec(runs, spec), place) for spec in (*replicate.candidates, replicate.evaluation)]
     assert [record.state for record in records] == ["done"] * 3
-    assert records[0].cost["updates"] == REHEARSED_UPDATES
+    assert records[0].cost["updates"] == SMOKE_TEST_STEPS
 
 
 @pytest.mark.slow
 def test_a_missing_checkpoint_shows_that_nodes_share_no_home(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny
 ) -> None:
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
-        execute_run(key, rehearsal)
+        execute_run(key, smoke_test)
     for checkpoint in (runs.attempt_folder(key) / "checkpoints").iterdir():
         checkpoint.unlink()
     with pytest.raises(CheckpointLostError, match="HARNESS_HOME"):
-        execute_run(key, rehearsal)
+        execute_run(key, smoke_test)
 
 
 @pytest.mark.slow
 def test_a_disk_too_small_for_checkpoints_is_found(
-    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full = OSError(errno.ENOSPC, "No space left on device")
     monkeypatch.setattr(Pretraining, "state_dict", Mock(side_effect=full))
     with raises_naming(DiskFullError, runs.path):
-        execute_run(write_spec(runs, tiny[0]), rehearsal)
+        execute_run(write_spec(runs, tiny[0]), smoke_test)
