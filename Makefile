@@ -12,10 +12,10 @@ SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(S
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
 # Only the command line counts for a job, because a name such as TIME means something else in the environment.
-typed = $(if $(filter command,$(origin $(1))),$($(1)))
-$(if $(call typed,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
-job_option = $(if $(call typed,$(1)),--$(2)='$($(1))')
-JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
+from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
+$(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
+job_option = $(if $(call from_command_line,$(1)),--$(2)='$($(1))')
+JOB = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
   $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
   $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
@@ -79,7 +79,7 @@ accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it
 
 # Only a PROFILE on the command line counts: an exported one is meant for the tables.
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call typed,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
+	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
 plan: $(call needs) ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)

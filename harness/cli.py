@@ -130,24 +130,24 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         required=True, metavar="VERB", help="see below; `harness VERB --help` lists its options"
     )
     positional = [word for word in arguments if not word.startswith("-")]
-    typed_verb = positional[0] if positional else ""
-    refuse_with_advice(typed_verb)
+    command_name = positional[0] if positional else ""
+    refuse_with_advice(command_name)
     words = list(arguments)
-    if typed_verb in VERB_SYNONYMS:
-        words[words.index(typed_verb)] = VERB_SYNONYMS[typed_verb]
-        typed_verb = VERB_SYNONYMS[typed_verb]
-    if typed_verb == "run" and "--list" in words:  # what could be run
+    if command_name in VERB_SYNONYMS:
+        words[words.index(command_name)] = VERB_SYNONYMS[command_name]
+        command_name = VERB_SYNONYMS[command_name]
+    if command_name == "run" and "--list" in words:  # what could be run
         return parse_arguments(["list"])
     for verb, (summary, example) in VERBS.items():
         subparser = subparsers.add_parser(verb, description=summary, epilog=f"example: harness {verb} {example}")
-        if verb == typed_verb:
+        if verb == command_name:
             add_verb_arguments(verb, subparser)
             if "[--set " in (usage := subparser.format_usage()):
                 start = words.index(verb) + 1
                 words[start:] = expand_shorthands(words[start:], usage)
     parsed, unknown = parser.parse_known_args(words)
     if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the verb's options
-        subparser = subparsers.choices[typed_verb]
+        subparser = subparsers.choices[command_name]
         near = difflib.get_close_matches(unknown[0], re.findall(r"--[\w-]+", subparser.format_usage()), n=1)
         hint = f"; did you mean {near[0]}?" if near else ""
         subparser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")

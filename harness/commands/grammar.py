@@ -41,11 +41,13 @@ class _AddRow(Action):
 
 
 class _AddLabel(Action):
-    def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, _option: str | None = None) -> None:
-        name, equals, text = str(typed).partition("=")
+    def __call__(
+        self, _parser: ArgumentParser, options: Namespace, argument: object, _option: str | None = None
+    ) -> None:
+        name, equals, text = str(argument).partition("=")
         if not equals:
             name = getattr(options, "last_row", "")
-            text = str(typed)
+            text = str(argument)
         if not name:
             raise ArgumentError(self, "must be NAME=TEXT, or follow the --encoder or --method whose row it names")
         if name.strip() in (options.labels or {}):
@@ -56,11 +58,13 @@ class _AddLabel(Action):
 class _AddSetting(Action):
     """Collects the value of each setting for `--set`, and otherwise its values or a range such as `log:0.01:1:5`."""
 
-    def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, option: str | None = None) -> None:
-        setting, _, text = str(typed).partition("=")
+    def __call__(
+        self, _parser: ArgumentParser, options: Namespace, argument: object, option: str | None = None
+    ) -> None:
+        setting, _, text = str(argument).partition("=")
         known = getattr(options, self.dest) or {}
         if not (setting and text):
-            raise ArgumentError(self, f"must be SETTING=VALUES, such as tau=0.9,0.99, not {typed!r}")
+            raise ArgumentError(self, f"must be SETTING=VALUES, such as tau=0.9,0.99, not {argument!r}")
         if setting in known:
             raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
         try:

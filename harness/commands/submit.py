@@ -46,28 +46,28 @@ class Submission:
             its parsed arguments. It raises the errors that can be found before the queue, prints the cost, and returns
             the job's command, or None if no work is left.
         uses_gpus: False for a verb that works on the cores of one node.
-        typed: the options of the job on the command line.
+        overrides: the options of the job on the command line.
 
     """
 
     check: Callable[..., JobCommand | None]
     uses_gpus: bool = True
-    typed: Mapping[str, str] = field(default_factory=dict)
+    overrides: Mapping[str, str] = field(default_factory=dict)
 
     def submit(self, words: Sequence[str], arguments: Mapping[str, Any]) -> int:
         """Queue the command line `words` without its options for the job; `arguments` are its other options, parsed."""
         parser = ArgumentParser(add_help=False)
         add_submit_arguments(parser, self)
         _, command = parser.parse_known_args(words)
-        typed = dict(self.typed)
-        if typed.pop("submit", None) is None:
+        overrides = dict(self.overrides)
+        if overrides.pop("submit", None) is None:
             remedy = (
                 "add --submit, or give a run on this machine its GPUs with --devices"
-                if "gpus" in typed
+                if "gpus" in overrides
                 else "add --submit, or leave it out"
             )
-            raise ConfigError(f"--{next(iter(typed))} describes a SLURM job", remedy)
-        job = prepare_job(read_site(), typed, self.uses_gpus)
+            raise ConfigError(f"--{next(iter(overrides))} describes a SLURM job", remedy)
+        job = prepare_job(read_site(), overrides, self.uses_gpus)
 
         os.environ[SITE_VARIABLES["ray_address"]] = "auto"  # as in the job, so that nothing is planned for this host
         gpus = {"gpus": count_gpus(job.options), "gpu": find_gpu_type(job.options)}
@@ -101,7 +101,7 @@ class _SetJobOption(Action):
     def __call__(self, _parser: ArgumentParser, options: Namespace, value: object, _option: str | None = None) -> None:
         before: Submission = getattr(options, "submission", self.const)
         name = self.option_strings[0].removeprefix("--")
-        options.submission = replace(before, typed={**before.typed, name: str(value)})
+        options.submission = replace(before, overrides={**before.overrides, name: str(value)})
 
 
 def add_submit_arguments(parser: ArgumentParser, submission: Submission) -> None:

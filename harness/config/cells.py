@@ -59,7 +59,7 @@ class DeclaredCell:
         recipe_where, evaluation_where: the file and line that name the recipe and the evaluation.
         method: the custom method that changes the recipe, if there is one.
         changes: the cell's own values, at the paper's scale.
-        typed: the experiment's values, which are literal.
+        overrides: the experiment's values, which are literal.
         row: the id that the cell has without the experiment's grid.
         trial: the number of the cell's combination, from 1; 0 for a cell that no grid varies.
         combination: the values of those varied settings that have an effect on it.
@@ -79,7 +79,7 @@ class DeclaredCell:
     evaluation_where: str
     method: MethodFile | None = None
     changes: Layer = field(default_factory=dict)
-    typed: Layer = field(default_factory=dict)
+    overrides: Layer = field(default_factory=dict)
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
@@ -99,7 +99,7 @@ class DeclaredCell:
 
     def find_value(self, setting: str) -> Any:
         """Return the value that the experiment or the cell gives a setting; None if neither does."""
-        stated = self.typed.get(setting) or self.changes.get(setting)
+        stated = self.overrides.get(setting) or self.changes.get(setting)
         return None if stated is None else stated.value
 
 
@@ -318,34 +318,34 @@ def repeat_evaluations(experiment: Experiment, cells: Sequence[DeclaredCell]) ->
 
 
 def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: Mapping[str, Any]) -> DeclaredCell:
-    typed = {}
+    overrides = {}
     for name, value in combination.items():
-        typed[name] = Stated(value, experiment.where(experiment.find_place(name)))
-    return _add_typed(row, typed)
+        overrides[name] = Stated(value, experiment.where(experiment.find_place(name)))
+    return _apply_overrides(row, overrides)
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
     """Return a cell with the experiment's `set` and datasets; `data` spares a cell that names its own evaluation's."""
-    typed = {}
+    overrides = {}
     if experiment.data:
         if "data.dataset" in (*experiment.set, *experiment.varied):
             raise experiment.error("data", "data.dataset is also set; name the dataset once")
-        typed["data.dataset"] = Stated(experiment.data, experiment.where("data"))
+        overrides["data.dataset"] = Stated(experiment.data, experiment.where("data"))
     if experiment.evaluate_on:
-        typed[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
+        overrides[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
     elif experiment.data and _EVALUATION_DATASET not in cell.changes:
-        typed[_EVALUATION_DATASET] = typed["data.dataset"]
+        overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
     for name, value in experiment.set.items():
-        typed[name] = Stated(value, experiment.where(f"set.{name}"))
-    return _add_typed(cell, typed)
+        overrides[name] = Stated(value, experiment.where(f"set.{name}"))
+    return _apply_overrides(cell, overrides)
 
 
-def _add_typed(cell: DeclaredCell, typed: Layer) -> DeclaredCell:
+def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
     """Return a cell with those of the typed values whose settings it has."""
-    fitting = {name: stated for name, stated in typed.items() if not _explain_lack(cell, name)}
-    if "data.dataset" in typed:  # an imported encoder is not trained on the dataset, but it is evaluated on it
-        fitting["data.dataset"] = typed["data.dataset"]
-    return replace(cell, typed=cell.typed | fitting)
+    fitting = {name: stated for name, stated in overrides.items() if not _explain_lack(cell, name)}
+    if "data.dataset" in overrides:  # an imported encoder is not trained on the dataset, but it is evaluated on it
+        fitting["data.dataset"] = overrides["data.dataset"]
+    return replace(cell, overrides=cell.overrides | fitting)
 
 
 def _explain_lack(cell: DeclaredCell, setting: str) -> str:

@@ -216,10 +216,12 @@ def list_varied_weights(
     """Return a copy of the cell `untrained` for each of the weights that only some cells continue from."""
     before: dict[str, DeclaredCell] = {}
     for cell in cells:
-        weights = cell.typed.get(WEIGHTS) or cell.changes.get(WEIGHTS)
+        weights = cell.overrides.get(WEIGHTS) or cell.changes.get(WEIGHTS)
         if weights is not None and weights.value not in (None, experiment.set.get(WEIGHTS)):
             name = f"{BEFORE_PREFIX}{short_name(weights.value)}"
-            before.setdefault(name, replace(untrained, name=name, row=name, typed=untrained.typed | {WEIGHTS: weights}))
+            before.setdefault(
+                name, replace(untrained, name=name, row=name, overrides=untrained.overrides | {WEIGHTS: weights})
+            )
     return list(before.values())
 
 

@@ -155,8 +155,8 @@ def _list_starting_points(
         untrained = replace(untrained, method=method, changes={WEIGHTS: Stated(None, method.where)})
     untrained = apply_fixed_values(experiment, untrained)
     # these may be valid only together with the values of a grid, which this cell has not
-    typed = {name: stated for name, stated in untrained.typed.items() if not name.startswith(TRAINING_SETTINGS)}
-    untrained = replace(untrained, typed=typed)
+    overrides = {name: stated for name, stated in untrained.overrides.items() if not name.startswith(TRAINING_SETTINGS)}
+    untrained = replace(untrained, overrides=overrides)
     before = list_varied_weights(experiment, cells, untrained) if WEIGHTS in experiment.varied else []
     untrained, *before = map(builder.filter.remove_unapplied, (untrained, *before))
     if varies_backbone(experiment, cells) or _varies_evaluation_dataset(experiment):
@@ -322,7 +322,7 @@ class SpecBuilder:
     def build_evaluation(self, cell: DeclaredCell, sizes: ImageSizes, style: ViewStyle) -> CellEvaluation:
         """Return the evaluation of a cell, with its method's linear probe."""
         layers = self.reader.read_evaluation(cell)
-        key = cell.evaluation_name, sizes, style, repr((layers.literal_parts, layers.cell, layers.typed))
+        key = cell.evaluation_name, sizes, style, repr((layers.literal_parts, layers.cell, layers.overrides))
         if key not in self._usual_evaluations:  # most cells of a table share it
             self._usual_evaluations[key] = self._build_evaluation(replace(layers, probe={}), sizes, style)
         usual = self._usual_evaluations[key]
@@ -348,9 +348,9 @@ class SpecBuilder:
         """Return a spec at the paper's scale, where no profile hides a wrong value by replacing it."""
         if layers.literal_parts:
             with suppress(ConfigError):  # like overrides, these values may fit only the profile's scale
-                return resolve(replace(layers, typed={}), PAPER_SCALE)
+                return resolve(replace(layers, overrides={}), PAPER_SCALE)
         try:
-            return resolve(replace(layers, literal_parts=(), typed={}), PAPER_SCALE)
+            return resolve(replace(layers, literal_parts=(), overrides={}), PAPER_SCALE)
         except ConfigError:
             if self.has_protocol:
                 raise

@@ -83,7 +83,7 @@ def list_inactive_settings(layers: Layers, profile: Profile) -> Iterator[str]:
     dropped = {name for name in stated | used if stated.get(name) != used.get(name)}
     if any(is_within(name, EVALUATION_VIEW) for name in dropped):
         dropped.add(EVALUATION_VIEW)
-    for key in layers.removable | layers.cell | layers.typed:
+    for key in layers.removable | layers.cell | layers.overrides:
         if key not in dropped:
             continue
         # a value may also vanish because it has had its effect, as a τ of 0 has on the target
@@ -100,7 +100,7 @@ def _find_inactive_changes(
     effective: set[str] = set()
     for cell in cells:
         stated = {}
-        for name, one in (cell.changes | cell.typed).items():
+        for name, one in (cell.changes | cell.overrides).items():
             if name not in effective and name.startswith(EVALUATION_PREFIX) == bool(prefix):
                 stated[name] = one.where
         if stated:
@@ -108,9 +108,9 @@ def _find_inactive_changes(
             layers = read(cell)
             inactive = {prefix + key for key in list_inactive_settings(layers, profile)}
             if prefix:  # an override may be meant for another evaluation
-                inactive.update(name for name in cell.typed if name.removeprefix(prefix) not in layers.typed)
+                inactive.update(name for name in cell.overrides if name.removeprefix(prefix) not in layers.overrides)
             elif cell.untrained:
-                inactive.update(name for name in cell.typed if name.startswith(TRAINING_SETTINGS))
+                inactive.update(name for name in cell.overrides if name.startswith(TRAINING_SETTINGS))
             inactive |= {name for name, of_views in OF_BOTH_VIEWS.items() if inactive.issuperset(of_views)}
             effective |= stated.keys() - inactive
     return [(where, name) for name, where in places.items() if name not in effective]

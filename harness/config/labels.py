@@ -116,17 +116,17 @@ def read_row_values(
 def _label_varied_values(
     experiment: Experiment, cell: DeclaredCell, used: Mapping[str, Any]
 ) -> dict[str, SettingLabel]:
-    typed = {name: value for name, value in cell.combination.items() if name in cell.typed}
+    overrides = {name: value for name, value in cell.combination.items() if name in cell.overrides}
     values = {}
     for name in experiment.varied:
         value = None if name in cell.unapplied else used.get(name)
         # the runs have no name of a file of views, no neutral value and no τ of 0, and would turn 1 into 1.0
-        if name in typed and (value is None or value == typed[name]):
-            value = typed[name]
+        if name in overrides and (value is None or value == overrides[name]):
+            value = overrides[name]
         values[name] = value_to_label(value)
-    if ENCODER in typed and f"{DEFINITION}.kind" in used:  # two files may build networks of one class
-        values[ENCODER] = value_to_label(typed[ENCODER])
-    if weights := typed.get(WEIGHTS):
+    if ENCODER in overrides and f"{DEFINITION}.kind" in used:  # two files may build networks of one class
+        values[ENCODER] = value_to_label(overrides[ENCODER])
+    if weights := overrides.get(WEIGHTS):
         values[WEIGHTS] = experiment.labels.get(short_name(weights), read_description(str(weights)).title)
     for name, value in values.items():
         if isinstance(value, str):

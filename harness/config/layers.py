@@ -54,7 +54,7 @@ class Layers:
         probe: the values of a method's linear probe.
         literal_parts: the values of each of the user's files that extends it, which are used as written.
         cell: the values of the cell, and those that follow from the form of its method.
-        typed: the values of `--set`, `--grid` and `--data`.
+        overrides: the values of `--set`, `--grid` and `--data`.
         table, imposed: for a recipe in one of the paper's tables, BYOL's cell, and the settings that it decides.
         unapplied: the settings in `literal_parts` that this cell cannot apply.
         inherited: the settings that an evaluation has taken from its pretraining.
@@ -70,7 +70,7 @@ class Layers:
     literal_parts: tuple[Layer, ...]
     probe: Layer = field(default_factory=dict)
     cell: Layer = field(default_factory=dict)
-    typed: Layer = field(default_factory=dict)
+    overrides: Layer = field(default_factory=dict)
     table: Layers | None = None
     imposed: tuple[str, ...] = ()
     unapplied: tuple[str, ...] = ()
@@ -87,7 +87,7 @@ class Layers:
         for part in self.literal_parts:
             literal = _leave_out(literal, part) | part
         literal = _leave_out(literal, self.cell.keys() - {METHOD_SETTINGS_KEY})
-        literal = _leave_out(literal, {*self.unapplied, *(self.typed.keys() & VIEWS_KEYS)})
+        literal = _leave_out(literal, {*self.unapplied, *(self.overrides.keys() & VIEWS_KEYS)})
         of_method = self.cell[METHOD_SETTINGS_KEY].value if METHOD_SETTINGS_KEY in self.cell else {}
         for key in list(literal):
             section, _, name = key.rpartition(".")
@@ -107,7 +107,7 @@ class Layers:
 
     def find_last(self, key: str) -> str:
         """Return the name of the last layer that states a setting, or a whole section around it."""
-        for layer in ("typed", "cell", "literal", "probe", "own"):
+        for layer in ("overrides", "cell", "literal", "probe", "own"):
             if is_within_any(key, getattr(self, layer)):
                 return layer
         return "literal" if self.is_complete and key in self.base_keys else "base"
@@ -130,14 +130,14 @@ class Layers:
             base.set(key, self._defaults[key], base.where(key))
         parts = tuple(_leave_out(part, [key]) for part in self.literal_parts)
         cell = _leave_out(self.cell, [key])
-        return replace(self, base=base, literal_parts=parts, cell=cell, typed=_leave_out(self.typed, [key]))
+        return replace(self, base=base, literal_parts=parts, cell=cell, overrides=_leave_out(self.overrides, [key]))
 
     def list_file_stages(self) -> Iterator[Layers]:
         """Yield the layers of each of the user's files without the files that extend it, and without overrides."""
         if self.is_complete:
-            yield replace(self, own_parts=(), literal_parts=(), probe={}, cell={}, typed={})
+            yield replace(self, own_parts=(), literal_parts=(), probe={}, cell={}, overrides={})
         for count in range(1, len(self.literal_parts) + 1):
-            yield replace(self, literal_parts=self.literal_parts[:count], typed={})
+            yield replace(self, literal_parts=self.literal_parts[:count], overrides={})
 
 
 def _find_class(kind: str) -> type:
@@ -175,15 +175,17 @@ class LayerReader:
             }
             layers = replace(layers, table=replace(table, cell=imposed), imposed=cell.imposed)
             of_cell = imposed | of_cell
-        return replace(layers, cell=_add_bn_batch_size(of_cell, layers), typed=_select(cell.typed, of_evaluation=False))
+        return replace(
+            layers, cell=_add_bn_batch_size(of_cell, layers), overrides=_select(cell.overrides, of_evaluation=False)
+        )
 
     def read_evaluation(self, cell: DeclaredCell) -> Layers:
         layers = self._read_file("evaluations", cell.evaluation_name, cell.evaluation_where)
         if cell.method and not cell.untrained and cell.evaluation_name in BYOLS_PROBES:
             layers = replace(layers, probe=_make_layer(cell.method.probe, cell.method.where))
-        typed = _select(cell.typed, of_evaluation=True)
-        typed = {key: one for key, one in typed.items() if not self._is_only_of_others(key, layers, cell)}
-        layers = replace(layers, cell=_select(cell.changes, of_evaluation=True), typed=typed)
+        overrides = _select(cell.overrides, of_evaluation=True)
+        overrides = {key: one for key, one in overrides.items() if not self._is_only_of_others(key, layers, cell)}
+        layers = replace(layers, cell=_select(cell.changes, of_evaluation=True), overrides=overrides)
         return layers if self._has_old_rules else self._follow_pretraining(layers, cell)
 
     def _is_only_of_others(self, key: str, own: Layers, cell: DeclaredCell) -> bool:
@@ -199,8 +201,8 @@ class LayerReader:
         """Give an evaluation the dataset and the image size that the user has chosen for the pretraining."""
         recipe = self.read_pretraining(cell) if is_file_name(cell.recipe) else None
         for key in _list_inheritable(layers, cell):
-            if key in cell.typed:
-                layers = replace(layers, typed=layers.typed | {key: cell.typed[key]})
+            if key in cell.overrides:
+                layers = replace(layers, overrides=layers.overrides | {key: cell.overrides[key]})
             elif recipe and (written := recipe.find_written(key)):
                 layers = replace(layers, literal_parts=({key: written}, *layers.literal_parts))
             else:

@@ -52,8 +52,8 @@ def fold_layers(layers: Layers, profile: Profile) -> Folded:
     """Merge the layers at the paper's scale, scale the result, and merge the values that are used as written."""
     # Named views come before the profile, which scales what they take over from our own files.
     literal_views, literal = _separate_named_views(layers.literal)
-    typed_views, typed = _separate_named_views(layers.typed)
-    stated = _merge(layers.base, layers.own, layers.probe, literal_views, layers.cell, typed_views)
+    override_views, overrides = _separate_named_views(layers.overrides)
+    stated = _merge(layers.base, layers.own, layers.probe, literal_views, layers.cell, override_views)
     rules = _choose_rules(layers, stated, profile)
     settings = _override(convert_settings(stated, layers.base, rules), literal, rules)
     if layers.table:
@@ -61,8 +61,8 @@ def fold_layers(layers: Layers, profile: Profile) -> Folded:
         settings = _merge(settings, {key: Stated(of_byol.get(key), of_byol.where(key)) for key in layers.imposed})
     if profile.is_chosen:
         apply_chosen_precision(settings)
-    settings = _override(settings, typed, rules)
-    of_view = list_view_crop(settings, layers.own | layers.literal | layers.cell | layers.typed)
+    settings = _override(settings, overrides, rules)
+    of_view = list_view_crop(settings, layers.own | layers.literal | layers.cell | layers.overrides)
     return Folded(stated, rules, _override(settings, of_view, rules))
 
 
@@ -81,13 +81,13 @@ def _override(settings: LayeredConfig, values: Layer, rules: dict[str, Rule]) ->
     return _merge(settings, following, values)
 
 
-def _list_following(settings: LayeredConfig, typed: Layer) -> Iterator[tuple[str, Stated]]:
+def _list_following(settings: LayeredConfig, overrides: Layer) -> Iterator[tuple[str, Stated]]:
     """Yield the values that keep their relation to an override; the check of all settings reports wrong ones."""
-    values = settings.flatten() if typed else {}  # the papers' tables, which type nothing, have many cells
-    batch = typed.get(BATCH_SIZE)
+    values = settings.flatten() if overrides else {}  # the papers' tables, which type nothing, have many cells
+    batch = overrides.get(BATCH_SIZE)
     if batch and values.get(BN_BATCH_SIZE) == values.get(BATCH_SIZE):
         yield BN_BATCH_SIZE, batch
-    if projector := typed.get("model.projector"):
+    if projector := overrides.get("model.projector"):
         match values.get("model.predictor"), projector.value:
             case [*hidden, _], [*_, output]:  # a prediction is as wide as a projection
                 yield "model.predictor", Stated([*hidden, output], projector.where)
@@ -95,13 +95,13 @@ def _list_following(settings: LayeredConfig, typed: Layer) -> Iterator[tuple[str
 
 def build_pretraining(settings: LayeredConfig, layers: Layers, profile: Profile) -> PretrainSpec:
     """Return a checked pretraining that still has the values of settings without effect."""
-    named = layers.cell | layers.typed
+    named = layers.cell | layers.overrides
     if named.keys().isdisjoint(ENCODER_SETTINGS):  # otherwise, the user's recipe describes another encoder
         named = layers.literal | named
     settings = resolve_backbone(settings, named)
     settings = with_derived_settings(settings, {"kind": "pretrain", "seed": 0})
     parts = reversed((*layers.own_parts, *layers.literal_parts))
-    adopt_transform(settings, (layers.typed, layers.cell, *parts, layers.base_keys))
+    adopt_transform(settings, (layers.overrides, layers.cell, *parts, layers.base_keys))
     _shorten_warmup(settings, layers, profile)
     _drop_unused_trust(settings, layers)
     spec = settings.build(PretrainSpec, check_pretrain)
@@ -128,7 +128,7 @@ def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
     following = {key: rule.conversion for key, rule in rules.items() if rule.conversion.follows_length}
     if not following:
         return spec
-    unchanged = replace(layers, own_parts=(), literal_parts=(), cell={}, typed={}, table=None)
+    unchanged = replace(layers, own_parts=(), literal_parts=(), cell={}, overrides={}, table=None)
     usual = fold_layers(unchanged, profile.select("optimizer.base_lr"))
     return follow_training_length(spec, following, layers.base, usual.settings.get("optimizer.base_lr"))
 
@@ -149,7 +149,7 @@ def resolve_evaluation(
     stated, _, settings = fold_layers(layers, profile)
     if keeps_size and settings.has(IMAGE_SIZE):
         layer = layers.find_last(IMAGE_SIZE)
-        if layer not in ("literal", "typed"):
+        if layer not in ("literal", "overrides"):
             size = ENCODER_IMAGE_SIZE if layer == "base" else stated.get(IMAGE_SIZE)
             settings.set(IMAGE_SIZE, size, settings.where(IMAGE_SIZE))
     return build_evaluation(settings, layers, encoder_size, encoder_style).canonical()
@@ -187,7 +187,7 @@ def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> di
         return {}
     rules = profile.list_rules(layers.kind, layers.name, stated)
     own = {key: one for key, one in layers.own.items() if key not in layers.probe and key not in layers.cell}
-    named = layers.own | layers.literal | layers.cell | layers.typed
+    named = layers.own | layers.literal | layers.cell | layers.overrides
     rules = adapt_rules(rules, own, named, stated, layers.base, layers.name)
     if "optimizer.base_lr" in layers.literal:  # LARS multiplies the two, so scaling this would change the step size
         rules.pop("optimizer.trust_coefficient", None)
@@ -207,18 +207,18 @@ def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -
         return
     of_epochs = layers.find_last(epochs_key)
     of_warmup = layers.find_last(warmup_key)
-    if of_warmup != "base" and of_warmup in ("typed", of_epochs):
+    if of_warmup != "base" and of_warmup in ("overrides", of_epochs):
         return
-    if of_warmup == "literal" and (warmup <= epochs or of_epochs not in ("cell", "typed")):
+    if of_warmup == "literal" and (warmup <= epochs or of_epochs not in ("cell", "overrides")):
         return
     is_too_long = warmup > epochs and (of_epochs != "base" or profile.is_chosen)
-    if of_epochs in ("typed", "literal", "own") or is_too_long:
+    if of_epochs in ("overrides", "literal", "own") or is_too_long:
         settings.set(warmup_key, min(warmup, int(LONGEST_WARMUP * epochs)), settings.where(warmup_key))
 
 
 def _drop_unused_trust(settings: LayeredConfig, layers: Layers) -> None:
     """Remove the trust of LARS if a later layer has chosen another optimizer."""
-    order = ("base", "own", "literal", "cell", "typed")
+    order = ("base", "own", "literal", "cell", "overrides")
     name_key = "optimizer.name"
     trust_key = "optimizer.trust_coefficient"
     changes = replace(layers, is_complete=False)  # a method also comes later than a complete recipe
@@ -231,7 +231,7 @@ def check_learning_rate(layers: Layers) -> None:
     """Raise ConfigError if the learning rate was stated for another optimizer than the one that trains."""
     optimizer = Stated(layers.base.get("optimizer.name"), layers.base.where("optimizer.name"))
     rated = optimizer.value
-    for layer in (*layers.own_parts, *layers.literal_parts, layers.cell, layers.typed):
+    for layer in (*layers.own_parts, *layers.literal_parts, layers.cell, layers.overrides):
         stated: Layer = {}
         for key, one in layer.items():  # a key may be that of the whole section
             stated |= {name: Stated(value, one.where) for name, value in flatten_settings({key: one.value})}

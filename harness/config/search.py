@@ -115,9 +115,9 @@ def _parse_dimension(setting: str, values: Any) -> SearchRange | list[Any]:
         parsed = SearchRange(distribution, float(low), float(high), complement=complement is not None)
         if parsed.low < parsed.high and (parsed.low > 0 or distribution != "log"):
             return parsed
-    typed = ",".join(map(str, values)) if isinstance(values, list) else values
+    given = ",".join(map(str, values)) if isinstance(values, list) else values
     forms = "log:0.05:1, linear:0:0.5, int:2:8 or 1-log:0.001:0.1, or several values separated by commas"
-    raise ConfigError(f"--over {setting}={typed}: must be a range with the lower end first, such as {forms}")
+    raise ConfigError(f"--over {setting}={given}: must be a range with the lower end first, such as {forms}")
 
 
 def round_to_three_digits(value: float) -> float | int:

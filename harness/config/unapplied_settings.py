@@ -56,13 +56,13 @@ class SettingFilter:
 
     def _find_inapplicable(self, cell: DeclaredCell) -> dict[str, str]:
         """Return the error of the user's first value that needs another objective, optimizer, encoder or views."""
-        if not (cell.typed or cell.written):
+        if not (cell.overrides or cell.written):
             return {}
         layers = self._reader.read_pretraining(cell)
         try:
             resolve_pretraining(layers, self._profile)
         except InapplicableSettingError as error:
-            return {error.setting: str(error)} if error.setting in layers.literal | cell.typed else {}
+            return {error.setting: str(error)} if error.setting in layers.literal | cell.overrides else {}
         except ConfigError:  # building the cell reports it
             return {}
         return {}
@@ -73,7 +73,7 @@ class SettingFilter:
         A value that only an override makes ineffective is no mistake, such as `residual_scale` with a timm encoder.
         """
         if method.sha256 not in self._inactive_in_recipes:
-            alone = replace(cell, recipe=DEFAULT_RECIPE, changes={}, typed={})
+            alone = replace(cell, recipe=DEFAULT_RECIPE, changes={}, overrides={})
             self._inactive_in_recipes[method.sha256] = self._list_inactive(alone, method, method.recipe)
         inactive = self._list_inactive(cell, method, self._inactive_in_recipes[method.sha256])
         return {name: f"{method.where}: recipe: {name}: has no effect; {NO_EFFECT_REMEDY}" for name in inactive}
@@ -84,7 +84,7 @@ class SettingFilter:
         if not values:
             return []
         rest = {name: value for name, value in method.recipe.items() if name not in names}
-        as_overrides = replace(cell, method=replace(method, recipe=rest), typed=values | cell.typed)
+        as_overrides = replace(cell, method=replace(method, recipe=rest), overrides=values | cell.overrides)
         try:
             inactive = list(list_inactive_settings(self._reader.read_pretraining(as_overrides), PAPER_SCALE))
         except InapplicableSettingError as error:
@@ -100,7 +100,7 @@ def list_stated_settings(cell: DeclaredCell) -> Layer:
     if method := cell.method:
         asked = {name: value for name, value in method.recipe.items() if name not in method.descriptive}
         of_method = {name: Stated(value, f"{method.where}: recipe") for name, value in asked.items()}
-    return of_method | cell.written | cell.changes | cell.typed
+    return of_method | cell.written | cell.changes | cell.overrides
 
 
 def _explain_unused(cell: DeclaredCell, method: MethodFile) -> dict[str, str]:
@@ -113,8 +113,8 @@ def _explain_unused(cell: DeclaredCell, method: MethodFile) -> dict[str, str]:
 
 def _remove(cell: DeclaredCell, errors: dict[str, str]) -> DeclaredCell:
     changes = {name: stated for name, stated in cell.changes.items() if name not in errors}
-    typed = {name: stated for name, stated in cell.typed.items() if name not in errors}
-    return replace(cell, changes=changes, typed=typed, unapplied=cell.unapplied | errors)
+    overrides = {name: stated for name, stated in cell.overrides.items() if name not in errors}
+    return replace(cell, changes=changes, overrides=overrides, unapplied=cell.unapplied | errors)
 
 
 def refuse_unapplied_settings(experiment: Experiment, cells: Sequence[DeclaredCell]) -> None:
@@ -125,7 +125,7 @@ def refuse_unapplied_settings(experiment: Experiment, cells: Sequence[DeclaredCe
     trained = [cell for cell in cells if not (cell.imported or cell.untrained)]
     applied: set[str] = set()
     for cell in trained:
-        own = cell.written | cell.changes | cell.typed
+        own = cell.written | cell.changes | cell.overrides
         applied |= own.keys() - cell.unapplied.keys()
     for cell in trained:
         for name, error in cell.unapplied.items():

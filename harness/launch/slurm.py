@@ -71,7 +71,7 @@ class Job:
         return number_and_cluster.partition(";")[0]
 
 
-def prepare_job(site: Site, typed: Mapping[str, str], uses_gpus: bool) -> Job:
+def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Job:
     """Return a job with the options of the site and the typed ones; the typed option `sbatch` holds further ones."""
     if number := os.environ.get("SLURM_JOB_ID"):
         raise ConfigError(f"--submit: this is already the SLURM job {number}", "submit from a login node")
@@ -79,7 +79,7 @@ def prepare_job(site: Site, typed: Mapping[str, str], uses_gpus: bool) -> Job:
         raise ConfigError("--submit: there is no sbatch here", "use a login node of a SLURM cluster")
 
     of_site = _parse_options(site.sbatch or "", "`sbatch` of the site")
-    named = dict(typed)
+    named = dict(overrides)
     further = _parse_options(named.pop("sbatch", ""), "--sbatch")
     options = choose_options(of_site, further | named, uses_gpus)
 
@@ -109,14 +109,14 @@ def _parse_options(text: str, origin: str) -> dict[str, str]:
     return options
 
 
-def choose_options(of_site: Mapping[str, str], typed: Mapping[str, str], uses_gpus: bool) -> dict[str, str]:
+def choose_options(of_site: Mapping[str, str], overrides: Mapping[str, str], uses_gpus: bool) -> dict[str, str]:
     """Return the options for sbatch. A job without GPUs gets the cores and the memory that the site gives one GPU."""
     options = dict(of_site)
     if not uses_gpus:
         options["nodes"] = "1"
         if count_gpus(of_site):
             options = _override_options(options, {"gpus-per-node": "0"})
-    options = _override_options(options, typed)
+    options = _override_options(options, overrides)
     if not any(options.get(name) == "0" for name in GPU_OPTIONS):
         return options
 

@@ -61,7 +61,7 @@ def render_latex(table: Table) -> str:
         if first + PAGE_ROWS >= length:
             lines += [f"  {line}" for line in _render_legend(table)]
         lines.append(f"\\end{{{environment}}}%")
-    return restore_typed_latex("\n".join(lines) + "\n", table.layout.typed_latex)
+    return restore_raw_latex("\n".join(lines) + "\n", table.layout.raw_latex)
 
 
 def _cut_page(columns: Sequence[Column], first: int) -> list[Column]:
@@ -190,7 +190,7 @@ def render_number_macros(table: Table) -> str:
             lines += _define_macro(table, macro, [cell, name], texts)
     for cell, name in layout.row_names.items():
         lines += _define_macro(table, "harnessdefinelabel", [cell], [name])
-    return restore_typed_latex("\n".join(lines) + "\n", layout.typed_latex)
+    return restore_raw_latex("\n".join(lines) + "\n", layout.raw_latex)
 
 
 def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, list[str]]]:
@@ -354,11 +354,11 @@ def escape_latex(text: str) -> str:
     return escaped
 
 
-def restore_typed_latex(latex: str, typed: Sequence[str]) -> str:
+def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
     """Undo the escaping of the texts that a person has typed as LaTeX, wherever they stand."""
-    if not typed:
+    if not raw_texts:
         return latex
-    originals = {escape_latex(text): text for text in typed}
+    originals = {escape_latex(text): text for text in raw_texts}
     longest_first = sorted(originals, key=len, reverse=True)
     return re.sub("|".join(map(re.escape, longest_first)), lambda found: originals[found[0]], latex)
 

@@ -150,7 +150,7 @@ class Table:
 
     @property
     def caption(self) -> str:
-        return self.layout.typed_caption or self.description
+        return self.layout.custom_caption or self.description
 
     @property
     def description(self) -> str:

@@ -165,10 +165,10 @@ def _name_rows(data: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, A
     return named
 
 
-def _name_row(typed: str, imports: Mapping[str, str]) -> str:
-    if typed in imports:
-        return short_name(imports[typed])
-    return short_name(typed) if is_file_name(typed) else typed
+def _name_row(reference: str, imports: Mapping[str, str]) -> str:
+    if reference in imports:
+        return short_name(imports[reference])
+    return short_name(reference) if is_file_name(reference) else reference
 
 
 def _needs_import(reference: str) -> bool:

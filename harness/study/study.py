@@ -185,7 +185,7 @@ class Study:
             importer.executes_in_recipes = in_recipes
             self._selection = None
 
-    def _execute_typed_encoders(self) -> None:
+    def _execute_requested_encoders(self) -> None:
         """Execute the encoders unless a file names them, which may be a stranger's."""
         if not any(is_file_name(str(target)) for target in self._targets):
             self._execute_encoders(in_recipes=False)
@@ -200,7 +200,7 @@ class Study:
     @property
     def experiments(self) -> list[Experiment]:
         """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
-        self._execute_typed_encoders()
+        self._execute_requested_encoders()
         return list(self.selection.experiments.values())
 
     def describe_saving(self) -> list[str]:
@@ -215,7 +215,7 @@ class Study:
             gpu: their type, such as `h100`; by default, the profile's.
 
         """
-        self._execute_typed_encoders()
+        self._execute_requested_encoders()
         self._require_runs("plan")
         refuse_useless_snapshots(self.selection.expansions)
         plan = plan_runs(self.selection.requested, self.profile, self.site, gpu)

@@ -214,7 +214,7 @@ def test_finished_work_needs_no_job(queued: Path, data: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize(
-    ("typed", "uses_gpus", "expected", "gpus"),
+    ("overrides", "uses_gpus", "expected", "gpus"),
     [
         ({"nodes": "2"}, True, SITE | {"nodes": "2"}, (16, None)),
         ({"gpus": "h100:3", "mem": "0"}, True, {"gpus": "h100:3", "mem": "0", "cpus-per-gpu": "12"}, (3, "h100")),
@@ -223,9 +223,9 @@ def test_finished_work_needs_no_job(queued: Path, data: Path, monkeypatch: pytes
     ],
 )
 def test_options_never_contradict_each_other(
-    typed: dict[str, str], uses_gpus: bool, expected: dict[str, str], gpus: tuple[object, object]
+    overrides: dict[str, str], uses_gpus: bool, expected: dict[str, str], gpus: tuple[object, object]
 ) -> None:
-    assert choose_options(SITE, typed, uses_gpus) == expected
+    assert choose_options(SITE, overrides, uses_gpus) == expected
     assert (count_gpus(expected), find_gpu_type(expected)) == gpus
 
 

@@ -280,14 +280,14 @@ def read(**told: Any) -> Experiment:
 
 
 def list_cells(experiment: Experiment) -> list[DeclaredCell]:
-    return vary_rows(experiment, list(list_rows(experiment)), find_key=lambda cell: repr(cell.typed))
+    return vary_rows(experiment, list(list_rows(experiment)), find_key=lambda cell: repr(cell.overrides))
 
 
 def combinations(**told: Any) -> list[dict[str, Any]]:
     """Return the values of each cell of a sweep."""
     values = []
     for cell in list_cells(read(**told)):
-        of_cell = {name: change.value for name, change in cell.typed.items()}
+        of_cell = {name: change.value for name, change in cell.overrides.items()}
         values.append(of_cell)
     return values
 

@@ -91,8 +91,8 @@ def test_an_evaluation_keeps_the_interpolation_that_it_states(source: str) -> No
     """The stated value is the default, which must not be mistaken for a missing one."""
     usual = Path("experiments/evaluations/knn_imagenet.yaml").read_text()
     Path("bicubic.yaml").write_text(usual.replace("image_size:", "interpolation: bicubic, image_size:"))
-    typed = {"evaluate": "knn_imagenet", "set": {"evaluate.data.interpolation": "bicubic"}}
-    specs = plan_specs(**(typed if source == "option" else {"evaluate": "bicubic.yaml"}))
+    overrides = {"evaluate": "knn_imagenet", "set": {"evaluate.data.interpolation": "bicubic"}}
+    specs = plan_specs(**(overrides if source == "option" else {"evaluate": "bicubic.yaml"}))
     assert {spec.data.style for spec in specs if spec.kind == "knn"} == {ViewStyle("torchvision", "bicubic")}
 
 

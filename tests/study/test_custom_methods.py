@@ -59,13 +59,13 @@ def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
 
 def test_a_sweep_file_names_its_method_relative_to_itself(tmp_path: Path) -> None:
     """Check that a method in a YAML file is found from every folder, and gives the same runs as the command."""
-    declare([*SWEEP, "--name", "typed"])
+    declare([*SWEEP, "--name", "overridden"])
     folder = tmp_path / "elsewhere"
     folder.mkdir()
     Path("mine.py").rename(folder / "mine.py")
     (folder / "mine.yaml").write_text("name: written\nrecipe: byol_r50_300ep\nmethods: [mine.py]\n")
     declare(["sweep", "elsewhere/mine.yaml"])
-    assert subjects("written") == subjects("typed")
+    assert subjects("written") == subjects("overridden")
 
 
 @pytest.mark.parametrize(

@@ -256,6 +256,6 @@ def test_make_passes_encoders_and_label(target: str) -> None:
         "ENCODER=a/b epoch=9.ckpt",
         "LABEL=Jo's net",
     ]
-    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    parsed = parse_arguments(shlex.split(typed.removeprefix("exec "))[1:])
+    printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    parsed = parse_arguments(shlex.split(printed.removeprefix("exec "))[1:])
     assert (parsed.encoder, parsed.labels) == (["a/b", "epoch=9.ckpt"], {"epoch=9.ckpt": "Jo's net"})

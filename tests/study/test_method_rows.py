@@ -271,8 +271,8 @@ def test_a_table_from_elsewhere_reads_no_file_outside_its_folder(mine: str, tmp_
 
 def test_make_passes_methods_and_label() -> None:
     command = ["make", "-sn", "-o", ".venv/ready", "-o", ".venv/ffcv", "table3", "METHOD=a.py b.py", "LABEL=B"]
-    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    parsed = parse_arguments(shlex.split(typed.removeprefix("exec "))[1:])
+    printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    parsed = parse_arguments(shlex.split(printed.removeprefix("exec "))[1:])
     assert (parsed.method, parsed.labels) == (["a.py", "b.py"], {"b.py": "B"})
 
 

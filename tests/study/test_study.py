@@ -129,10 +129,10 @@ def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Call
 @pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
     for epochs in (1, 13, 123):
-        typed = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}))["byol"].schedule
+        overridden = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}))["byol"].schedule
         Path("cell.yaml").write_text(f"recipe: byol_r50_1000ep\ncells: [{{id: a, set: {{schedule.epochs: {epochs}}}}}]")
         converted = pretrainings(Study("cell.yaml", profile=profile))["a"].schedule
-        assert 4 * typed.warmup_epochs <= typed.epochs == epochs
+        assert 4 * overridden.warmup_epochs <= overridden.epochs == epochs
         assert converted.warmup_epochs <= converted.epochs
 
 
@@ -141,7 +141,7 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     study = Study("copy.yaml")
     for notes in (study.plan().notes, study.report().tables["copy"].layout.notes):
         assert any(mentions(note, "optimizer.base_lr", 0.6, 2.0, "schedule.epochs", 150, 20) for note in notes)
-    assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="typed").plan().notes[0]
+    assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="overridden").plan().notes[0]
 
 
 def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:

@@ -43,9 +43,9 @@ def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Pat
     def planned_taus(study: Study) -> list[float]:
         return [run.spec.objective.tau_base for run in study.plan().todo if run.spec.is_pretraining]
 
-    typed = Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]})
+    overridden = Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]})
     papers = Study(tmp_path / "cells.yaml")
-    assert planned_taus(typed) == [0.9, 0.99]
+    assert planned_taus(overridden) == [0.9, 0.99]
     # at laptop, the target network averages over about a fifth as many updates
     assert planned_taus(papers) == [0.594, 0.9515]
 

@@ -24,7 +24,7 @@ from harness.reporting.latex import (
     cite_source,
     escape_latex,
     read_bibliography,
-    restore_typed_latex,
+    restore_raw_latex,
 )
 
 MAX_MAGNIFICATION = 1.15  # where a line has room for it, text that is drawn in 7 pt is printed in 8 pt
@@ -75,7 +75,7 @@ class Drawing:
         figure: the id of the figure, or the name of its sweep; LaTeX's label is `fig:` and this.
         name: the name of the files without their endings.
         source: where the published numbers are from; empty if none is drawn.
-        typed_latex: the parts of the caption that are not escaped, as in `TableLayout`.
+        raw_latex: the parts of the caption that are not escaped, as in `TableLayout`.
         csv: the values that are drawn; empty if a table of the same name has them.
 
     """
@@ -86,7 +86,7 @@ class Drawing:
     caption: str
     notes: tuple[str, ...] = ()
     source: str = ""
-    typed_latex: tuple[str, ...] = ()
+    raw_latex: tuple[str, ...] = ()
     csv: str = ""
 
     @property
@@ -181,7 +181,7 @@ def render_float(drawing: Drawing) -> str:
     if notes:
         lines.append(rf"\smallskip\parbox{{\linewidth}}{{\footnotesize\raggedright {' '.join(notes)}}}")
     lines.append(rf"\end{{{kind}}}")
-    return restore_typed_latex("\n".join(lines) + "\n", drawing.typed_latex)
+    return restore_raw_latex("\n".join(lines) + "\n", drawing.raw_latex)
 
 
 def write_drawing(drawing: Drawing, folder: Path) -> FigureFile:

@@ -66,7 +66,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
         picture=picture,
         caption=table.caption,
         notes=tuple(notes),
-        typed_latex=layout.typed_latex,
+        raw_latex=layout.raw_latex,
     )
 
 

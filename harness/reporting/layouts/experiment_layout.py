@@ -104,8 +104,8 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         name=experiment.name,
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
         metric_titles=layout.metric_titles | {metric: labels[metric] for metric in metrics if metric in labels},
-        typed_caption=experiment.caption,
-        typed_latex=_list_typed_latex(experiment),
+        custom_caption=experiment.caption,
+        raw_latex=_list_raw_latex(experiment),
         wide=layout.wide or experiment.wide,
         paper=layout.paper | published,
         source="; ".join(filter(None, sources)),
@@ -156,7 +156,7 @@ def _read_published(experiment: Experiment, replicate: CellReplicate) -> dict[st
     return {metric: PaperNumber(mean=mean) for metric, mean in numbers.items()}
 
 
-def _list_typed_latex(experiment: Experiment) -> tuple[str, ...]:
+def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
     """Return the person's own texts that are LaTeX, also as they are spelled inside a sentence."""
     texts = [text for text in list_own_texts(experiment) if is_latex(text)]
     return (*texts, *map(lower_heading, texts))
@@ -228,7 +228,7 @@ def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
     """Yield the trained rows that lack a setting which the caption states for the whole table."""
     trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
     for setting in expansion.experiment.set:
-        rows = dict.fromkeys(cell.row for cell in trained if setting not in cell.typed)
+        rows = dict.fromkeys(cell.row for cell in trained if setting not in cell.overrides)
         if rows and not setting.startswith(EVALUATION_PREFIX):
             yield f"The value of {setting} does not apply to {join_words(rows)}."
 
@@ -453,7 +453,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
     paper = {}
     sources = []
     for cell in expansion.declared.values():
-        if not cell.imported or cell.changes or cell.typed:
+        if not cell.imported or cell.changes or cell.overrides:
             continue
         file = read_description(cell.imported).source.get("file", "")
         if file not in RELEASED_ENCODER_CELLS:

@@ -127,8 +127,8 @@ class TableLayout:
         title: what readers call the table, if not `Table` and its number.
         name: what commands and files call the table. No file sets this and the following.
         paper_table: the id of the paper's table whose layout this one has, if any.
-        typed_caption: a person's caption, which takes the place of `caption` and of the facts that follow it.
-        typed_latex: the texts that this person has typed as LaTeX, and which are therefore not escaped there.
+        custom_caption: a person's caption, which takes the place of `caption` and of the facts that follow it.
+        raw_latex: the texts that this person has typed as LaTeX, and which are therefore not escaped there.
         custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
         row_names, metric_titles: names for cells and headings for metrics that take the place of the usual ones.
         cell_metrics: the metrics of those cells that do not have all of the table.
@@ -167,8 +167,8 @@ class TableLayout:
     title: str = ""
     name: str = ""
     paper_table: str = ""
-    typed_caption: str = ""
-    typed_latex: tuple[str, ...] = ()
+    custom_caption: str = ""
+    raw_latex: tuple[str, ...] = ()
     custom_rows: dict[str, str] = field(default_factory=dict)
     row_names: dict[str, str] = field(default_factory=dict)
     metric_titles: dict[str, str] = field(default_factory=dict)

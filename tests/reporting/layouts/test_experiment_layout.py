@@ -225,7 +225,7 @@ def read_latex(folder: str) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_typed_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write: Callable[..., Record]) -> None:
+def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={FORMULA}", f"--caption={CITING}"])
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     Study("mine").report()
