@@ -41,8 +41,8 @@ from harness.tracking.results import read_results
 from harness.tracking.sqlite_file import find_sqlite_file
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
+from tests.support.mock_cuda import find_missing_requirement, install_mock_cuda
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
-from tests.support.stand_in_gpu import find_missing_requirement, install_stand_in
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -98,12 +98,12 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def stand_in(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def mock_cuda(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the folder of the stand-in for GPUs, for `describe_gpus`."""
     if missing := find_missing_requirement():
         pytest.skip(f"the stand-in for GPUs needs {missing}")
-    folder = tmp_path_factory.mktemp("stand-in")
-    install_stand_in(folder)
+    folder = tmp_path_factory.mktemp("mock-cuda")
+    install_mock_cuda(folder)
     return folder
 
 

@@ -13,7 +13,7 @@ import pytest
 import torch
 
 from tests.support import CHECKOUT
-from tests.support.stand_in_gpu import describe_gpus
+from tests.support.mock_cuda import describe_gpus
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
 
@@ -35,15 +35,15 @@ for mistake, complaint in (
 """
 
 
-def test_the_stand_in_refuses_what_a_gpu_refuses(stand_in: Path) -> None:
-    subprocess.run([sys.executable, "-c", WRONG_USES], env=os.environ | describe_gpus(stand_in), check=True)
+def test_the_mock_cuda_refuses_what_a_gpu_refuses(mock_cuda: Path) -> None:
+    subprocess.run([sys.executable, "-c", WRONG_USES], env=os.environ | describe_gpus(mock_cuda), check=True)
 
 
-def test_the_kernels_for_an_h100_can_be_built(stand_in: Path, tmp_path: Path) -> None:
+def test_the_kernels_for_an_h100_can_be_built(mock_cuda: Path, tmp_path: Path) -> None:
     report = tmp_path / "graphs.json"
     caches = {"TORCHINDUCTOR_CACHE_DIR": str(tmp_path / "inductor"), "TRITON_CACHE_DIR": str(tmp_path / "triton")}
-    command = [sys.executable, "-m", "tests.support.stand_in_gpu.build_kernels", report]
-    subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(stand_in, "h100") | caches, check=True)
+    command = [sys.executable, "-m", "tests.support.mock_cuda.build_kernels", report]
+    subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(mock_cuda, "h100") | caches, check=True)
     graphs = json.loads(report.read_text())
     assert {graph["kind"] for graph in graphs["augmentation"]} == {"inference"}
     assert {graph["kind"] for graph in graphs["step"]} == {"forward", "backward", "inference"}
@@ -53,12 +53,12 @@ def test_the_kernels_for_an_h100_can_be_built(stand_in: Path, tmp_path: Path) ->
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="they run on this machine's GPU")
 @pytest.mark.parametrize("tier", ["not soak", pytest.param("soak", marks=pytest.mark.soak)])
-def test_the_tests_marked_gpu_pass(tier: str, stand_in: Path, tmp_path: Path) -> None:
+def test_the_tests_marked_gpu_pass(tier: str, mock_cuda: Path, tmp_path: Path) -> None:
     # to import all files of tests would take longer than most of these tests
     files = [path for path in sorted(CHECKOUT.glob("tests/*/**/test_*.py")) if "mark.gpu" in path.read_text()]
     report = tmp_path / "report.xml"
     options = ["-m", f"gpu and {tier}", "--timeout=1200", "--durations=0", "-p", "no:cacheprovider"]
     options += [f"--basetemp={tmp_path / 'temp'}", f"--junit-xml={report}"]
     command = [sys.executable, "-m", "pytest", *options, *files]
-    subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(stand_in), check=True)
+    subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(mock_cuda), check=True)
     assert ElementTree.parse(report).find("testsuite").get("skipped") == "0"

@@ -7,7 +7,7 @@ seeds: 1   # so that a first table takes minutes; SEEDS=3 gives as many as the p
 untrained: true
 tuned_on: ["5a", "5b", "raft1"]   # docs/profiles.md
 datasets: {imagenet: digits}
-stand_ins: true   # for all other datasets
+synthetic_datasets: true   # for all other datasets
 image_size: 64   # for transfer: stand-ins have about 72 px per side, and at 16 px the stripes of their classes would be lost
 precision: float32   # CPUs only emulate bfloat16
 notes:   # why rows are equal, trivial or collapsed; docs/profiles.md has the experiments

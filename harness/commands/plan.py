@@ -13,7 +13,7 @@ from harness.commands.output import print_json, print_lines, print_table, text_t
 from harness.config.experiment import format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
-from harness.launch.estimate import Estimate, advise_on_stand_ins, count_finished, expected_speeds, format_hours
+from harness.launch.estimate import Estimate, advise_on_toy_data, count_finished, expected_speeds, format_hours
 from harness.launch.gpus import find_fewest_gpus
 from harness.launch.plan import Plan, PlannedRun, total_device_hours
 from harness.launch.progress import run_title
@@ -65,7 +65,7 @@ def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = 
     if runs:
         _print_runs(estimate.plan)
     print_lines(f"with `run`, {effect}" for effect in study.describe_saving())
-    advise_on_stand_ins(estimate.plan.expansions, print_line)
+    advise_on_toy_data(estimate.plan.expansions, print_line)
 
 
 def print_cost(estimate: Estimate) -> None:

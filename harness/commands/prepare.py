@@ -45,7 +45,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="URL",
         help="fetch the files from their owners, or this mirror, or Hugging Face",
     )
-    files.add_argument("--stand-in", action="store_true", help="generate a small dataset in the same layout instead")
+    files.add_argument("--synthetic", action="store_true", help="generate a small dataset in the same layout instead")
     files.add_argument(
         "--imagefolder",
         type=Path,

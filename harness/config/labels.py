@@ -66,7 +66,7 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
 
 def title_dataset(name: str) -> str:
     """Return what captions and headings call a dataset; versions and generated images keep their names."""
-    is_real = name in list_public_datasets() and not original_facts(name).stand_in
+    is_real = name in list_public_datasets() and not original_facts(name).is_toy
     return find_reader(name).TITLE if is_real else name
 
 

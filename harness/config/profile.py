@@ -19,9 +19,9 @@ from harness.config.names import experiment_file_names, is_file_name, read_exper
 from harness.config.setting_names import EVALUATION_PREFIX, Scope, resolve_name, split_views
 from harness.config.yaml_document import YamlDocument, document_to_dataclass
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown_name_message
+from harness.core.from_dict import FIRST_NAME, unknown_name_message
 from harness.core.text import join_words
-from harness.specs.datasets import STAND_IN_SUFFIX, is_public, list_public_datasets
+from harness.specs.datasets import SYNTHETIC_SUFFIX, is_public, list_public_datasets
 from harness.specs.kinds import find_kinds
 from harness.specs.pretraining_checks import ENCODER_NAMES
 
@@ -101,7 +101,7 @@ class ProfileFile:
         machine: the machine in experiments/machines.yaml for which costs are estimated.
         extends: another profile, whose conversions apply to all settings that this profile does not convert.
         datasets: the datasets that replace public ones, by the names of these.
-        stand_ins: whether all other public datasets are replaced by small generated ones, also in Table 10.
+        synthetic_datasets: whether all other public datasets are replaced by small generated ones, also in Table 10.
         image_size: the side in pixels for pretraining, and the most for an evaluation that states a size of its own.
         precision: the precision of every run that has a choice.
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
@@ -118,7 +118,7 @@ class ProfileFile:
     machine: str
     extends: str | None = None
     datasets: dict[str, str] = field(default_factory=dict)
-    stand_ins: bool = False
+    synthetic_datasets: bool = field(default=False, metadata={FIRST_NAME: "stand_ins"})
     image_size: int | None = None
     precision: str | None = None
     own: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)
@@ -138,8 +138,8 @@ class ProfileFile:
         dataset = str(stated.get(_DATASET)) if stated.has(_DATASET) else ""
         if dataset in self.datasets:
             yield _DATASET, self.datasets[dataset], f"datasets.{dataset}"
-        elif self.stand_ins and is_public(dataset + STAND_IN_SUFFIX):
-            yield _DATASET, dataset + STAND_IN_SUFFIX, "stand_ins"
+        elif self.synthetic_datasets and is_public(dataset + SYNTHETIC_SUFFIX):
+            yield _DATASET, dataset + SYNTHETIC_SUFFIX, "synthetic_datasets"
         size = stated.get(_IMAGE_SIZE) if stated.has(_IMAGE_SIZE) else None
         if self.image_size and isinstance(size, int):
             yield _IMAGE_SIZE, self.image_size if kind == "pretrain" else min(size, self.image_size), "image_size"

@@ -36,18 +36,18 @@ class ForbiddenPickleError(PickleError):
     """Raised when a pickle names a class or function that it may not use."""
 
 
-class StandInUnpickler(pickle.Unpickler):
-    """An unpickler that knows no other classes and functions than `stand_ins`, by names such as `numpy.dtype`."""
+class RestrictedUnpickler(pickle.Unpickler):
+    """An unpickler that knows no other classes and functions than `substitutes`, by names such as `numpy.dtype`."""
 
-    def __init__(self, file: IO[bytes], stand_ins: Mapping[str, Any]) -> None:
+    def __init__(self, file: IO[bytes], substitutes: Mapping[str, Any]) -> None:
         super().__init__(file, encoding="latin1")  # Python 2 stored bytes as text
-        self.stand_ins = dict(stand_ins)
+        self.substitutes = dict(substitutes)
 
     def find_class(self, module: str, name: str) -> Any:
         dotted = f"{module}.{name}"
-        if dotted not in self.stand_ins:
+        if dotted not in self.substitutes:
             raise ForbiddenPickleError(f"asks for {dotted}")
-        return self.stand_ins[dotted]
+        return self.substitutes[dotted]
 
     def load(self) -> Any:
         try:
@@ -56,10 +56,10 @@ class StandInUnpickler(pickle.Unpickler):
             raise PickleError(f"is cut off or not a pickle ({first_line(error)})") from None
 
 
-def read_pickle(path: Path, stand_ins: Mapping[str, Any]) -> Any:
+def read_pickle(path: Path, substitutes: Mapping[str, Any]) -> Any:
     """Return the content of a pickle; raise PickleError if it is damaged, or uses a name that has no stand-in."""
     with path.open("rb") as file:
-        return StandInUnpickler(file, stand_ins).load()
+        return RestrictedUnpickler(file, substitutes).load()
 
 
 class RawArray:
@@ -101,7 +101,7 @@ def _encode_latin1(text: str, _encoding: str) -> bytes:
     return text.encode("latin1")
 
 
-NUMPY_STAND_INS = {
+NUMPY_SUBSTITUTES = {
     "_codecs.encode": _encode_latin1,
     "numpy.ndarray": RawArray,
     "numpy.dtype": _Dtype,

@@ -273,12 +273,12 @@ def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
         say(f"this CPU has bfloat16: --set {setting}=bfloat16 may be about twice as fast, and starts a new run")
 
 
-def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
+def advise_on_toy_data(expansions: Sequence[ExpandedTable], say: Say) -> None:
     """Say how custom rows get numbers on real data."""
     custom_cells = chain.from_iterable(expansion.custom_cells.values() for expansion in expansions)
     subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
     replicates = chain.from_iterable(table.replicates for table in expansions if table.custom_cells)
-    if any(one.evaluation.data.stand_in for one in replicates):
+    if any(one.evaluation.data.is_toy for one in replicates):
         say(
             f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
             f"nothing about {subject}. For the real datasets that you have prepared, add --profile {PAPER_PROFILE}"

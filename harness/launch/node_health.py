@@ -1,4 +1,4 @@
-"""Decide which nodes a run avoids. A faulty node always has room, so it would otherwise fail one run after the other."""
+"""Keep runs off faulty nodes. A faulty node is always free, so it would otherwise fail one run after another."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class NodeHealth:
         return [node for node, keys in self._runs_by_node.items() if len(keys & self._finished) >= FAULTY_AFTER_RUNS]
 
     def choose_nodes(self, key: str, resources: Resources, nodes: Mapping[str, Node]) -> dict[str, Node]:
-        """Return the nodes without the faulty ones and those on which the run has failed, as far as the rest hold it."""
+        """Exclude faulty nodes and the nodes where this run has failed, as long as the run fits on the rest."""
         chosen = dict(nodes)
         for suspect in (*self.list_faulty(), *self._nodes_by_run[key]):
             others = {node: own for node, own in chosen.items() if node != suspect}

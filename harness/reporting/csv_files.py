@@ -115,7 +115,7 @@ def _list_details(table: Table, number: CellNumber) -> Fields:
         fields["paper"] = float(paper.mean)
         fields["paper_half_range"] = paper.half_range
         fields["paper_uncertain"] = 1 if paper.uncertain else None
-        fields["delta"] = None if number.stand_in else number.delta
+        fields["delta"] = None if number.is_toy else number.delta
     if verdict := number.verdict:
         fields["verdict"] = verdict.name
         fields["delta_low"] = round(verdict.low, 3)

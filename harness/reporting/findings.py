@@ -145,7 +145,7 @@ def _judge_difference(judgement: Judgement, numbers: Sequence[CellNumber], table
         verdict = f"no verdict {difference.obstacle}"
     elif finding.matches:
         words = Verdict(difference.ours, *difference.ends).name
-        verdict = qualify_verdict(words, difference.is_one_run, numbers[0].stand_in)
+        verdict = qualify_verdict(words, difference.is_one_run, numbers[0].is_toy)
     else:
         verdict = difference.verdict
     return replace(judgement, difference=difference, verdict=verdict)
@@ -175,7 +175,7 @@ def _judge_collapse(judgement: Judgement, number: CellNumber) -> Judgement:
         words = "same outcome"
     else:
         words = "other outcome"
-    return replace(judgement, verdict=qualify_verdict(words, number.seeds == 1, number.stand_in))
+    return replace(judgement, verdict=qualify_verdict(words, number.seeds == 1, number.is_toy))
 
 
 def write_findings(judgements: Sequence[Judgement], profile: str, folder: Path) -> list[Path]:

@@ -128,9 +128,9 @@ def _describe_origin(table: Table) -> Iterator[str]:
     if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
         yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
     if layout.table == IMAGE_COUNT_TABLE:
-        stand_ins = "small generated stand-ins in each dataset's original layout"
-        yield f"Our numbers count {stand_ins if table.stand_in else 'the datasets prepared here'}."
-    elif table.stand_in and layout.shows_paper:
+        synthetic = "small generated stand-ins in each dataset's original layout"
+        yield f"Our numbers count {synthetic if table.is_toy else 'the datasets prepared here'}."
+    elif table.is_toy and layout.shows_paper:
         yield "Our numbers come from small runs on stand-in data; do not expect the paper's numbers or their order."
     if layout.table == AUGMENTATION_TABLE:
         yield "Our values are those of BYOL's pretraining at this profile."

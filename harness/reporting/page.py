@@ -121,7 +121,7 @@ def render_page(page: Page) -> str:
         report=page,
         outline=outline,
         best=_find_best_number(outline.shown[0].table) if outline.shown else None,
-        stand_in=any(table.stand_in and table.layout.has_paper for table in page.tables),
+        is_toy=any(table.is_toy and table.layout.has_paper for table in page.tables),
         style=style,
         script=script,
         policy=policy,

@@ -63,7 +63,7 @@ class CellNumber:
     seeds_unknown: int = 0
     run_keys: tuple[str, ...] = ()
     at_paper_scale: bool = False
-    stand_in: bool = False
+    is_toy: bool = False
     commands: tuple[str, ...] = ()
     shows_std: bool = False
 
@@ -113,7 +113,7 @@ class CellNumber:
         """Return the comparison with the paper, if this is a percentage from all seeds at its data and scale."""
         if self.paper is None or not self.values or self.lacks_seeds:
             return None
-        if self.stand_in or not self.at_paper_scale or get_metric(self.metric).unit != "percent":
+        if self.is_toy or not self.at_paper_scale or get_metric(self.metric).unit != "percent":
             return None
         return judge_number(self.values.values(), self.paper)
 
@@ -310,7 +310,7 @@ class Difference:
             words = "same sign" if self.sign * self.paper > 0 else "other sign"
         else:
             words = "better" if (self.sign > 0) == get_metric(self.number.metric).higher_is_better else "worse"
-        return qualify_verdict(words, self.is_one_run, self.number.stand_in or self.baseline.stand_in)
+        return qualify_verdict(words, self.is_one_run, self.number.is_toy or self.baseline.is_toy)
 
     @property
     def is_significant(self) -> bool:
@@ -363,12 +363,12 @@ class Difference:
         return f"{name} minus {baseline} is {amount} ({'; '.join(details)}): {verdict}."
 
 
-def qualify_verdict(words: str, is_one_run: bool, stand_in: bool) -> str:
+def qualify_verdict(words: str, is_one_run: bool, is_toy: bool) -> str:
     """Return a verdict with what limits it, so that it cannot be quoted without."""
     limits = []
     if is_one_run:
         limits.append("one run")
-    if stand_in:
+    if is_toy:
         limits.append("stand-in")
     return f"{words} ({', '.join(limits)})" if limits else words
 

@@ -135,8 +135,8 @@ class Table:
         return Shape(wide=layout.wide or layout.beside_paper.wide, pivot=layout.beside_paper.pivot or layout.pivot)
 
     @property
-    def stand_in(self) -> bool:
-        return any(number.stand_in for number in self.numbers.values())
+    def is_toy(self) -> bool:
+        return any(number.is_toy for number in self.numbers.values())
 
     @property
     def profile_text(self) -> str:
@@ -189,7 +189,7 @@ def _list_conditions(table: Table) -> Iterator[str]:
         yield f"as set by the profile {table.profile}"
     if table.layout.has_paper or table.scale_note not in table.layout.caption:
         yield table.scale_note
-    if table.stand_in and table.layout.shows_paper:
+    if table.is_toy and table.layout.shows_paper:
         yield "stand-in data, not comparable with the published numbers"
     if table.in_float16:
         yield "in float16"
@@ -255,7 +255,7 @@ def _find_quotable_groups(table: Table) -> set[str]:
     """Return the groups of columns in which no run of ours differs from the paper's protocol; none if all runs do."""
     places = table.layout.locate_cells()
     measured = [number for number in table.numbers.values() if number.seeds_required]
-    differing = [number for number in measured if number.stand_in or not number.at_paper_scale]
+    differing = [number for number in measured if number.is_toy or not number.at_paper_scale]
     if len(differing) == len(measured):
         return set()
     return {group for _, group in places.values()} - {places[number.cell][1] for number in differing}
@@ -298,7 +298,7 @@ def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) ->
     """Return numbers that know whether they can be compared with the paper's."""
     replicates = expansion.replicates
     scaled = {one.cell for one in replicates if not one.at_paper_scale}
-    on_stand_ins = {one.cell for one in replicates if one.evaluation.data.stand_in}
+    on_toy_data = {one.cell for one in replicates if one.evaluation.data.is_toy}
     pretrained = {one.cell for one in replicates if one.pretraining}
     known = {}
     for (cell, metric), number in numbers.items():
@@ -308,7 +308,7 @@ def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) ->
             known[cell, metric] = replace(
                 number,
                 at_paper_scale=cell not in scaled,
-                stand_in=cell in on_stand_ins,
+                is_toy=cell in on_toy_data,
                 shows_std=expansion.experiment.plus_minus == "std",
             )
     return known
@@ -324,8 +324,8 @@ def _place_numbers(
         if (cell, metric) in measured:
             number = measured[cell, metric]
         elif (cell, metric) in facts:
-            stand_in = layout.table == IMAGE_COUNT_TABLE and prepared.stand_ins
-            number = CellNumber(cell, metric, "complete", ours=facts[cell, metric], stand_in=stand_in)
+            is_toy = layout.table == IMAGE_COUNT_TABLE and prepared.synthetic
+            number = CellNumber(cell, metric, "complete", ours=facts[cell, metric], is_toy=is_toy)
         else:
             number = CellNumber(cell, metric, "quoted" if cell in layout.quoted else "pending")
         if number.status not in ("complete", "quoted"):

@@ -149,7 +149,7 @@ class EncoderSpec(Spec):
 class RunSpec(Spec):
     """The settings of a run, and the facts about it that are needed for planning."""
 
-    # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `stand_in`
+    # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `is_toy`
     data: Any
     # of a run that trains
     seed: int
@@ -421,7 +421,7 @@ class EvaluationData:
     version: int
     split_id: str
     store: str
-    stand_in: bool
+    is_toy: bool = renamed("stand_in")
 
     @property
     def style(self) -> ViewStyle:

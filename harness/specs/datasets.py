@@ -20,7 +20,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -28,13 +28,14 @@ from typing import Any, Literal, Protocol
 
 from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, read_file
+from harness.core.from_dict import FIRST_NAME
 
 IMAGENET_MEAN = (0.485, 0.456, 0.406)
 IMAGENET_STD = (0.229, 0.224, 0.225)
 
-STAND_IN_SUFFIX = "-stand-in"
-STAND_IN_CLASSES = 5
-STAND_IN_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
+SYNTHETIC_SUFFIX = "-stand-in"
+SYNTHETIC_CLASSES = 5
+SYNTHETIC_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
 MANIFEST = "manifest.json"
 READERS_PACKAGE = "harness.data.readers"  # it lies above this package, which therefore knows it only by its name
@@ -62,6 +63,7 @@ class DatasetFacts:
         store: how images are stored. `original` keeps the JPEG files unchanged, `raw` stores pixels without
             compression, for images that all have the same size, and `longest-side-N` shrinks images whose longer side
             has more than N pixels.
+        is_toy: whether this is the digits or a synthetic dataset, whose results are not comparable with a paper.
         grey: whether all images are grey, so that red, green and blue are equal.
 
     """
@@ -73,7 +75,7 @@ class DatasetFacts:
     test_images: int
     split_id: str
     store: str = "original"
-    stand_in: bool = False
+    is_toy: bool = field(default=False, metadata={FIRST_NAME: "stand_in"})
     record: RecordType = "class"
     metric: MainMetric = "top1"
     mean: tuple[float, float, float] = IMAGENET_MEAN
@@ -100,7 +102,7 @@ class DatasetFacts:
 
     def spec_fields(self) -> dict[str, Any]:
         """Return the properties that become part of the settings of every run that uses this dataset."""
-        return {name: getattr(self, name) for name in ("version", "split_id", "store", "stand_in")}
+        return {name: getattr(self, name) for name in ("version", "split_id", "store", "is_toy")}
 
 
 class DatasetReader(Protocol):
@@ -127,7 +129,7 @@ class DatasetReader(Protocol):
     def read(self, source: Path, facts: DatasetFacts) -> Any:
         """Return the SourceDataset in the folder `source`; `facts` are FACTS, or those of the stand-in."""
 
-    def write_stand_in(self, target: Path, facts: DatasetFacts) -> None:
+    def write_synthetic(self, target: Path, facts: DatasetFacts) -> None:
         """Write a small generated dataset with the same layout as the real one to the folder `target`."""
 
 
@@ -235,7 +237,7 @@ def list_public_datasets() -> list[str]:
 
 def original_name(name: str) -> str:
     """Return a name without the suffix of a stand-in or of smaller images."""
-    return re.sub(rf"({STAND_IN_SUFFIX}|-\d+px)$", "", name)
+    return re.sub(rf"({SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
 
 
 def find_reader(name: str) -> DatasetReader:
@@ -259,19 +261,19 @@ def _list_versions(name: str) -> dict[str, DatasetFacts]:
     """Return a public dataset, its stand-in and its versions with smaller images, by their names."""
     real = find_reader(name).FACTS
     versions = {name: real}
-    if not real.stand_in:
-        versions[name + STAND_IN_SUFFIX] = _stand_in_facts(real)
+    if not real.is_toy:
+        versions[name + SYNTHETIC_SUFFIX] = _synthetic_facts(real)
     if real.store == "original" and real.record in ("class", "labels"):
         for side in LONGEST_SIDES_PX:
             versions[f"{name}-{side}px"] = replace(real, store=f"longest-side-{side}")
     return versions
 
 
-def _stand_in_facts(real: DatasetFacts) -> DatasetFacts:
+def _synthetic_facts(real: DatasetFacts) -> DatasetFacts:
     """Return the properties of a stand-in: a few small images of a few classes, split like the real dataset."""
-    classes = min(real.classes, STAND_IN_CLASSES)
-    train, valid, test = (max(classes, 1) * STAND_IN_PER_CLASS[split] for split in ("train", "valid", "test"))
-    return replace(real, classes=classes, train_images=train, valid_images=valid, test_images=test, stand_in=True)
+    classes = min(real.classes, SYNTHETIC_CLASSES)
+    train, valid, test = (max(classes, 1) * SYNTHETIC_PER_CLASS[split] for split in ("train", "valid", "test"))
+    return replace(real, classes=classes, train_images=train, valid_images=valid, test_images=test, is_toy=True)
 
 
 # Copies
@@ -282,7 +284,7 @@ def accepts_copy(name: str) -> bool:
     if not is_public(name) or getattr(find_reader(name), "READS_PARQUET", False):
         return False
     facts = original_facts(name)
-    return facts.record in ("class", "labels") and not facts.stand_in
+    return facts.record in ("class", "labels") and not facts.is_toy
 
 
 def name_copy_split(sizes: Sequence[int], sha256: str) -> str:

@@ -10,7 +10,7 @@ from typing import get_type_hints
 # fields that identify a run, or follow from its table or its dataset
 _NOT_SETTINGS = frozenset(
     {"kind", "recipe_version", "evaluation", "evaluation_version", "subject", "seed"}
-    | {"version", "split_id", "store", "stand_in", "definition", "transform"}
+    | {"version", "split_id", "store", "is_toy", "definition", "transform"}
 )
 # an entry such as `flip, grayscale: the probabilities ...`, with the lines that continue it
 _ATTRIBUTE = re.compile(r"^ {4}(\w+(?:, \w+)*): (.+(?:\n {8}.+)*)", re.MULTILINE)

@@ -61,7 +61,7 @@ ADAMS = ("adam", "adamw")  # a learning rate means the same for both
 class PretrainData:
     """The images on which a pretraining trains.
 
-    `version`, `split_id`, `store` and `stand_in` are properties of the dataset, which are filled in automatically.
+    `version`, `split_id`, `store` and `is_toy` are properties of the dataset, which are filled in automatically.
 
     Attributes:
         dataset: the name of the dataset.
@@ -82,7 +82,7 @@ class PretrainData:
     version: int
     split_id: str
     store: str
-    stand_in: bool
+    is_toy: bool = renamed("stand_in")
     augmentation_style: AugmentationStyle = neutral("deepmind")
     interpolation: Interpolation = neutral("bicubic")
     mean: tuple[Share, Share, Share] | None = neutral(None)

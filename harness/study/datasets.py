@@ -14,7 +14,7 @@ from harness.data.storage.dataset_names import command_to_prepare, list_commands
 from harness.launch.plan import NeededRun, Plan
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
-from harness.specs.datasets import MANIFEST, STAND_IN_SUFFIX, dataset_facts, is_public, list_datasets
+from harness.specs.datasets import MANIFEST, SYNTHETIC_SUFFIX, dataset_facts, is_public, list_datasets
 
 _PREPARE_AGAIN = "name the folder or parquet files with --data, or prepare them under a new name"
 
@@ -24,7 +24,7 @@ def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     if IMAGE_COUNT_TABLE not in tables:
         return {}
     file, _ = read_profile(profile)
-    ending = STAND_IN_SUFFIX if file.stand_ins else ""
+    ending = SYNTHETIC_SUFFIX if file.synthetic_datasets else ""
     return {name: name + ending for name in COUNTED_DATASETS}
 
 
@@ -54,8 +54,8 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, runs: Sequ
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
-    counts_stand_ins = any(name.endswith(STAND_IN_SUFFIX) for name in counted.values())
-    return PreparedDatasets(counts, counts_stand_ins, commands)
+    is_synthetic = any(name.endswith(SYNTHETIC_SUFFIX) for name in counted.values())
+    return PreparedDatasets(counts, is_synthetic, commands)
 
 
 def join_commands(commands: Collection[str]) -> str:

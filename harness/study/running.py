@@ -16,7 +16,7 @@ from harness.core.paths import display_path
 from harness.core.text import Say, format_duration, print_notice
 from harness.launch.driver import Outcome
 from harness.launch.estimate import (
-    advise_on_stand_ins,
+    advise_on_toy_data,
     announce_work,
     count_finished,
     format_hours,
@@ -89,7 +89,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     warn_of_changed_code(plan.runs)  # before new seeds are paid for
     local = _find_other_machine(plan, site)
     announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
-    advise_on_stand_ins(plan.expansions, say)
+    advise_on_toy_data(plan.expansions, say)
     suggest_bfloat16(ready, site, say)
     rewrite = partial(_rewrite_tables, selection, site, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray

@@ -35,7 +35,7 @@ from harness.launch.cost import find_gpu
 from harness.launch.doctor.findings import Finding
 from harness.launch.estimate import (
     Estimate,
-    advise_on_stand_ins,
+    advise_on_toy_data,
     plan_runs,
     price_on_machine,
     warn_of_changed_code,
@@ -317,7 +317,7 @@ class Study:
             if not (problems or self.selection.patterns) and self._add_winners():
                 problems = self._execute(plan_execution(self.selection, self.site, self._say), debug)
             report = self.report()
-        advise_on_stand_ins(plan.expansions, report.lines.append)
+        advise_on_toy_data(plan.expansions, report.lines.append)
         if IMAGE_COUNT_TABLE in report.tables:
             counts = report.tables[IMAGE_COUNT_TABLE].numbers.values()
             unprepared = dict.fromkeys(count.cell for count in counts if count.commands)

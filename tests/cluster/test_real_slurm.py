@@ -19,8 +19,8 @@ from harness.core.driver_shutdown import GRACE_SECONDS
 from harness.reporting.layouts.table_layout import read_table_layout
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
+from tests.support.mock_cuda import MODELS, describe_gpus, install_mock_cuda
 from tests.support.programs.real_slurm import USER, RealSlurm
-from tests.support.stand_in_gpu import MODELS, describe_gpus, install_stand_in
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
 
@@ -178,11 +178,11 @@ def test_plain_sbatch_with_unequal_nodes(slurm: RealSlurm) -> None:
     check_whole_table(log)
 
 
-def test_a_table_on_stand_in_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
+def test_a_table_on_mock_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
     """Give each pretraining both GPUs of a node. Two are ready at once, so one of them meets the fault."""
-    install_stand_in(slurm.folder / "root" / "opt" / "stand-in")
-    variables = describe_gpus(Path("/opt/stand-in"), inherited={"PATH": slurm.run("echo $PATH").strip()})
-    variables["STAND_IN_GPU_BROKEN"] = "n2:1"
+    install_mock_cuda(slurm.folder / "root" / "opt" / "mock-cuda")
+    variables = describe_gpus(Path("/opt/mock-cuda"), inherited={"PATH": slurm.run("echo $PATH").strip()})
+    variables["MOCK_GPU_BROKEN"] = "n2:1"
     exports = shlex.join(f"{name}={value}" for name, value in variables.items())
     command = make_table("gpus", "CELL=byol,simclr GPUS_PER_NODE=2 HARNESS_DEVICES=2 SBATCH=--nodelist=n1,n2")
     log = slurm.finish(slurm.submit(f"export {exports}; {command}"))

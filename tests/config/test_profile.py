@@ -97,7 +97,7 @@ def test_conversions_of_the_laptop_profile() -> None:
         0.0149,
         0.9515,
     )  # 0.15 / 0.5 / √405 and exp(-1 / √405)
-    assert byol.data.stand_in
+    assert byol.data.is_toy
     assert byol.optimizer.momentum == 0.9, "a setting without a conversion keeps the paper's value"
 
 

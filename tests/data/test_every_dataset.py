@@ -19,13 +19,13 @@ from harness.data.preparation.verify import verify_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.source import SourceImage as Stored
-from harness.specs.datasets import STAND_IN_SUFFIX, dataset_facts, find_reader
+from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts, find_reader
 from tests.support.datasets import READ_FROM_FILES
-from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.imagenet_parquet import write_synthetic_parquet
 from tests.support.tiers import soak_except
 
 SIZE = 48
-NAMES = [name + STAND_IN_SUFFIX for name in READ_FROM_FILES]
+NAMES = [name + SYNTHETIC_SUFFIX for name in READ_FROM_FILES]
 # JPEG files and raw pixels with classes, several labels, boxes, masks, and depths
 ONE_OF_EACH_KIND = ("imagenet", "cifar10", "voc2007", "voc2007-boxes", "voc2012", "nyu-depth")
 
@@ -46,13 +46,13 @@ def decoded(image: Stored) -> torch.Tensor:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", soak_except(NAMES, *(name + STAND_IN_SUFFIX for name in ONE_OF_EACH_KIND)))
+@pytest.mark.parametrize("name", soak_except(NAMES, *(name + SYNTHETIC_SUFFIX for name in ONE_OF_EACH_KIND)))
 def test_an_epoch_has_the_images_labels_and_targets_of_the_original_files(name: str, tmp_path: Path) -> None:
     reader = find_reader(name)
     facts = dataset_facts(name)
     official = tmp_path / "official"
     official.mkdir()
-    reader.write_stand_in(official, facts)
+    reader.write_synthetic(official, facts)
     source = reader.read(official, facts)
     prepare_dataset(name, tmp_path, silent)  # `prepare_dataset` generates the same original files again
     assert verify_dataset(name, tmp_path, lambda _done, _total: None) == []
@@ -89,10 +89,10 @@ def one_epoch(dataset: Dataset, source: SourceDataset) -> None:
 def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from harness.data.readers import imagenet  # noqa: PLC0415 - the other tests find readers by name
 
-    name = "imagenet" + STAND_IN_SUFFIX
+    name = "imagenet" + SYNTHETIC_SUFFIX
     folders = {}
-    for form, write in (("tree", imagenet.write_stand_in), ("shards", write_stand_in_parquet)):
-        monkeypatch.setattr(imagenet, "write_stand_in", write)
+    for form, write in (("tree", imagenet.write_synthetic), ("shards", write_synthetic_parquet)):
+        monkeypatch.setattr(imagenet, "write_synthetic", write)
         prepare_dataset(name, tmp_path / form, silent)
         folders[form] = open_dataset(name, tmp_path / form)
     tree, shards = folders["tree"], folders["shards"]
@@ -110,7 +110,7 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
 
 @pytest.mark.slow
 def test_subsets_are_read_without_a_copy(tmp_path: Path) -> None:
-    name = "imagenet" + STAND_IN_SUFFIX
+    name = "imagenet" + SYNTHETIC_SUFFIX
     prepare_dataset(name, tmp_path, silent)
     dataset = open_dataset(name, tmp_path)
     names = (dataset.folder / "names.txt").read_text().splitlines()

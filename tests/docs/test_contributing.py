@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.specs.datasets import STAND_IN_SUFFIX
+from harness.specs.datasets import SYNTHETIC_SUFFIX
 from harness.tracking.records import RunsFolder
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
@@ -42,13 +42,13 @@ def test_new_files_alone_give_a_table_and_mark_no_result(tmp_path: Path) -> None
     records = list(runs.read_all(runs.keys()).values())
     assert [record.kind for record in records].count("pretrain") == 1
     evaluations = [record for record in records if record.kind == "nearest_mean"]
-    assert {record.spec["data"]["dataset"] for record in evaluations} == {f"eurosat{STAND_IN_SUFFIX}"}
+    assert {record.spec["data"]["dataset"] for record in evaluations} == {f"eurosat{SYNTHETIC_SUFFIX}"}
     for record in evaluations:
         assert f"{record.results['nearest_mean.top1']:.1f}" in ended.stdout
 
     cell = {"id": "land", "set": {"evaluate.data.dataset": "eurosat"}}
     table = {"name": "land", "recipe": "byol_r50_300ep", "evaluate": "nearest_mean", "cells": [cell]}
     (checkout.elsewhere / "land.yaml").write_text(json.dumps(table))
-    assert f"eurosat{STAND_IN_SUFFIX}" in checkout.harness("plan", "land.yaml").stdout
+    assert f"eurosat{SYNTHETIC_SUFFIX}" in checkout.harness("plan", "land.yaml").stdout
     missing = checkout.harness("plan", "land.yaml", "--profile", "cifar10").stderr
     assert re.search(r"harness prepare .*eurosat .*--download", missing)

@@ -41,14 +41,14 @@ from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_o
 from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
-STAND_IN = "nyu-depth-stand-in"
+SYNTHETIC = "nyu-depth-stand-in"
 
 
 @pytest.fixture(scope="module")
 def nyu(data: Path) -> Dataset:
     """Return the generated stand-in for NYU Depth: 30 training and 10 test frames, in which near pixels are bright."""
-    prepare_dataset(STAND_IN, data, lambda _: None)
-    return open_dataset(STAND_IN, data)
+    prepare_dataset(SYNTHETIC, data, lambda _: None)
+    return open_dataset(SYNTHETIC, data)
 
 
 @pytest.fixture
@@ -60,7 +60,11 @@ def spec() -> DepthSpec:
         evaluation_version=1,
         subject="0" * 16,
         data=DenseData(
-            dataset=STAND_IN, train="train+valid", select="valid", test="test", **dataset_facts(STAND_IN).spec_fields()
+            dataset=SYNTHETIC,
+            train="train+valid",
+            select="valid",
+            test="test",
+            **dataset_facts(SYNTHETIC).spec_fields(),
         ),
         frame=(36, 48),
         crop=(34, 46),

@@ -316,7 +316,7 @@ def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
         for replicate in expand_table(table, profile).replicates:
             facts = dataset_facts(replicate.evaluation.data.dataset)
             assert facts.record == RECORDS[replicate.evaluation.evaluation]
-            assert facts.stand_in == (profile == "laptop")
+            assert facts.is_toy == (profile == "laptop")
             assert replicate.at_paper_scale == (profile == "imagenet")
             assert isinstance(replicate.encoder, PretrainSpec)
 

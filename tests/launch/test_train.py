@@ -44,7 +44,7 @@ def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
     )
 
 
-@pytest.mark.soak  # end_to_end/test_stand_in_gpus.py checks the same with NCCL
+@pytest.mark.soak  # end_to_end/test_mock_gpus.py checks the same with NCCL
 @pytest.mark.ray
 @pytest.mark.ffcv
 @pytest.mark.timeout(600)

@@ -54,7 +54,7 @@ def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
     table = report.tables["5b"]
     difference = table.differences["byol", TOP1]
     assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
-    assert difference.verdict == qualify_verdict(VERDICTS["other sign"], is_one_run=False, stand_in=True)
+    assert difference.verdict == qualify_verdict(VERDICTS["other sign"], is_one_run=False, is_toy=True)
     *_, sentence, _, here, published = report.lines
     assert mentions(
         sentence, *map(difference.format_value, (difference.ours, low, high)), 69.4, 67.9, difference.verdict

@@ -133,7 +133,7 @@ def test_one_recorded_seed_gives_verdicts_that_are_marked_as_one_run(
     first, *others = csv.DictReader((folder / "findings.csv").read_text().splitlines())
     assert float(first["ours"]) == pytest.approx(-8.18)
     assert (first["published"], first["low"], first["verdict"]) == ("3.1", "", VERDICTS["other sign, one run"])
-    marked = {qualify_verdict(words, is_one_run=True, stand_in=False) for words in VERDICTS.values()}
+    marked = {qualify_verdict(words, is_one_run=True, is_toy=False) for words in VERDICTS.values()}
     assert {row["verdict"] for row in others if row["collapsed"]} <= marked
     assert not {row["verdict"] for row in others} & {"close", "different", *UNMARKED}
     lines = capsys.readouterr().out.splitlines()

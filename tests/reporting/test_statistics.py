@@ -139,9 +139,9 @@ def test_only_cells_at_the_paper_s_scale_are_compared(table: Build) -> None:
     assert found["nopred_ema_beta1"] is None
     assert not any(number.verdict for number in table("laptop").numbers.values())
     small = table("cifar10").numbers["byol", TOP1]
-    assert (small.verdict, small.at_paper_scale, small.stand_in) == (None, False, False)
+    assert (small.verdict, small.at_paper_scale, small.is_toy) == (None, False, False)
     laptop = table("laptop").numbers["byol", TOP1]
-    assert (laptop.at_paper_scale, laptop.stand_in) == (False, True)
+    assert (laptop.at_paper_scale, laptop.is_toy) == (False, True)
 
 
 def test_a_diverged_run_has_no_number_in_map() -> None:

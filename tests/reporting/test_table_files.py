@@ -218,7 +218,7 @@ def test_the_details_have_means_ranges_intervals_and_keys_in_the_papers_order(ta
     assert unfinished["paper"] == "69.4"
 
 
-def test_stand_in_data_is_not_compared(table: Build) -> None:
+def test_toy_data_is_not_compared(table: Build) -> None:
     rows = _rows(table("laptop"))
     assert rows[0]["ours"]
     assert not any(row["delta"] or row["delta_low"] or row["verdict"] for row in rows)

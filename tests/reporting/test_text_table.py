@@ -57,7 +57,7 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
     assert mentions(read_facts(table()), 3, "±", 0.25)
     laptop = table("laptop")
     assert mentions(read_facts(laptop), 40, "digits")
-    assert laptop.caption != replace(laptop, numbers=change_numbers(laptop, stand_in=False)).caption
+    assert laptop.caption != replace(laptop, numbers=change_numbers(laptop, is_toy=False)).caption
     assert laptop.caption != replace(laptop, tuned_on=()).caption
     assert mentions(read_facts(table("cpu-evening")), "CIFAR-10")
     assert mentions(read_facts(replace(table(), in_float16=True)), "float16")

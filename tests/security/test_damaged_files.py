@@ -44,12 +44,12 @@ from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.images import ALLOWED_FORMATS, encode_image
 from harness.data.storage.source import check_source
 from harness.data.storage.splits import read_image_list
-from harness.specs.datasets import STAND_IN_SUFFIX, dataset_facts, find_reader
+from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts, find_reader
 from harness.study.study import Study
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 from tests.support.datasets import READ_FROM_FILES
-from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.imagenet_parquet import write_synthetic_parquet
 from tests.support.tiers import soak_except
 
 Write = Read = Callable[[Path], object]
@@ -91,7 +91,7 @@ def pack(folder: Path) -> None:
 
 
 def shards(folder: Path) -> None:
-    write_stand_in_parquet(folder, dataset_facts("imagenet-stand-in"))
+    write_synthetic_parquet(folder, dataset_facts("imagenet-stand-in"))
 
 
 def unpack(folder: Path) -> None:
@@ -185,11 +185,11 @@ def read_declared(folder: Path) -> None:
     expand_experiment(read_experiment(folder / "mine.yaml"), "laptop")
 
 
-def stand_in(name: str, folder: Path) -> None:
-    find_reader(name).write_stand_in(folder, dataset_facts(name))
+def write_dataset(name: str, folder: Path) -> None:
+    find_reader(name).write_synthetic(folder, dataset_facts(name))
 
 
-SETS = [f"{name}{STAND_IN_SUFFIX}" for name in READ_FROM_FILES]
+SETS = [f"{name}{SYNTHETIC_SUFFIX}" for name in READ_FROM_FILES]
 RESULTS = ("forged.json", "results.json", "results.json.gz")
 ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the
@@ -201,7 +201,7 @@ KINDS: dict[str, list[tuple[Write, Read, int]]] = {
     "own": [(own_folders, prepared_own, 100), (own_parquet, prepared_own, 200)],
     "yaml": [(declared, read_declared, 300)],
     "lists": [(image_list, read_list, 300)],
-    "datasets": [(partial(stand_in, name), partial(prepared, name), 30) for name in SETS],
+    "datasets": [(partial(write_dataset, name), partial(prepared, name), 30) for name in SETS],
     "parquet": [(shards, partial(prepared, "imagenet-stand-in"), 100)],
     "encoders": [(partial(encoder, file), partial(imported, file), 50) for file in ENCODERS],
 }

@@ -49,7 +49,7 @@ FILES = {
 def published(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small archives in the layout of Pets, and with parquet files in `data`."""
     folder = write_copy(tmp_path_factory.mktemp("published"), {"train": 25, "test": 10})
-    pets.write_stand_in(folder, dataset_facts("pets-stand-in"))
+    pets.write_synthetic(folder, dataset_facts("pets-stand-in"))
     for part in ("images", "annotations"):
         shutil.make_archive(str(folder / part), "gztar", folder / "oxford-iiit-pet", part)
     return folder

@@ -17,7 +17,7 @@ import pytest
 import torch
 
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, read_pickle
+from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
 from harness.models.interop.checkpoint_layouts import find_encoder
 from harness.models.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
 from harness.models.interop.torch_files import read_checkpoint
@@ -77,7 +77,7 @@ def test_no_pickle_runs_code(way: str, tmp_path: Path) -> None:
     path, ran = tmp_path / "evil.pkl", tmp_path / "ran"
     path.write_bytes(attacks(str(ran))[way])
     with pytest.raises(PickleError):
-        read_pickle(path, NUMPY_STAND_INS)
+        read_pickle(path, NUMPY_SUBSTITUTES)
     with pytest.raises(DeepMindCheckpointError, match=r"evil\.pkl"):
         read_deepmind_checkpoint(path)
     assert not ran.exists()
@@ -89,12 +89,12 @@ def test_arrays_of_objects_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "objects.pkl"
     path.write_bytes(pickle.dumps(np.array([Calls(os.system, f"touch {tmp_path}/ran")], dtype=object)))
     with pytest.raises(ForbiddenPickleError, match=r"\w+\.system"):
-        read_pickle(path, NUMPY_STAND_INS)
+        read_pickle(path, NUMPY_SUBSTITUTES)
     errors = set()
     for other_type in (np.array([None, 1], dtype=object), np.arange(2)):  # numpy itself would refuse only the first
         path.write_bytes(pickle.dumps(other_type, protocol=4))
         with raises_naming(ValueError) as raised:
-            read_pickle(path, NUMPY_STAND_INS).numpy("f[248]")
+            read_pickle(path, NUMPY_SUBSTITUTES).numpy("f[248]")
         errors.add(str(raised.value))
     assert len(errors) == 1
     assert not (tmp_path / "ran").exists()
@@ -111,7 +111,7 @@ def array(shape: bytes, data: bytes = b"\x8e" + struct.pack("<Q", 4) + b"\0\0\x8
 def test_no_array_of_objects_is_built_from_pointers(tmp_path: Path) -> None:
     path = tmp_path / "pointers.pkl"
     path.write_bytes(pickle.dumps(Calls(np.ndarray, (1,), np.dtype(object), b"\x41" * 8)))
-    found = read_pickle(path, NUMPY_STAND_INS)
+    found = read_pickle(path, NUMPY_SUBSTITUTES)
     is_real = isinstance(found, np.ndarray)  # pytest would crash while it prints such an array
     assert not is_real
 
@@ -120,9 +120,9 @@ def test_the_shape_of_an_array_must_match_its_data(tmp_path: Path) -> None:
     path = tmp_path / "array.pkl"
     path.write_bytes(START + array(b"J\xff\xff\xff\x7f\x85") + STOP)
     with pytest.raises(ValueError, match="cannot reshape"):
-        read_pickle(path, NUMPY_STAND_INS).numpy("f4")
+        read_pickle(path, NUMPY_SUBSTITUTES).numpy("f4")
     path.write_bytes(START + array(b"K\x01\x85") + STOP)
-    assert read_pickle(path, NUMPY_STAND_INS).numpy("f4") == [1.0]
+    assert read_pickle(path, NUMPY_SUBSTITUTES).numpy("f4") == [1.0]
 
 
 # --- torch's own files ---

@@ -83,7 +83,7 @@ def test_released_encoders_stand_beside_their_published_results(
     table = report.tables["released"]
     assert "74.3" in str(report)
     caption = table.caption
-    with patch.object(Table, "stand_in", new=False):
+    with patch.object(Table, "is_toy", new=False):
         assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
     rows = pd.read_csv(saved_file("released").parent / "laptop" / "released.details.csv").set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]

@@ -107,7 +107,7 @@ def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
 
 
 @pytest.mark.soak
-def test_table_10_has_the_sizes_of_the_stand_ins_before_they_are_generated(tmp_path: Path) -> None:
+def test_table_10_has_the_sizes_of_the_synthetic_datasets_before_they_are_generated(tmp_path: Path) -> None:
     assert main(["report", "table10"]) == 0
     rows = counted("laptop")
     assert {row["status"] for row in rows.values() if row["paper"]} == {"complete"}

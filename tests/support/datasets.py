@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from harness.specs import datasets
-from harness.specs.datasets import STAND_IN_SUFFIX, DatasetFacts, list_public_datasets, original_facts, original_name
+from harness.specs.datasets import SYNTHETIC_SUFFIX, DatasetFacts, list_public_datasets, original_facts, original_name
 
 # the public datasets that are read from their owners' files
-READ_FROM_FILES = [name for name in list_public_datasets() if not original_facts(name).stand_in]
+READ_FROM_FILES = [name for name in list_public_datasets() if not original_facts(name).is_toy]
 
 
 def replace_facts(monkeypatch: pytest.MonkeyPatch, name: str, facts: DatasetFacts) -> None:
@@ -26,7 +26,7 @@ def forget_datasets() -> None:
 
 def shrink_dataset(monkeypatch: pytest.MonkeyPatch, name: str, **sizes: int) -> DatasetFacts:
     """Make `harness prepare NAME --source` accept synthetic files; by default, they have the stand-in's sizes."""
-    facts = replace(original_facts(name + STAND_IN_SUFFIX), stand_in=False, **sizes)
+    facts = replace(original_facts(name + SYNTHETIC_SUFFIX), is_toy=False, **sizes)
     replace_facts(monkeypatch, name, facts)
     return facts
 

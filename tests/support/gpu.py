@@ -1,4 +1,4 @@
-"""Helpers for the tests marked `gpu`, which run on real GPUs or on those of stand_in_gpu."""
+"""Helpers for the tests marked `gpu`, which run on real GPUs or on those of mock_cuda."""
 
 from __future__ import annotations
 

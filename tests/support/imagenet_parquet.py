@@ -8,18 +8,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from harness.data.readers.imagenet import (
-    STAND_IN_WNIDS,
-    generate_stand_in_images,
+    SYNTHETIC_WNIDS,
+    generate_synthetic_images,
 )
 from harness.specs.datasets import DatasetFacts
 
 
-def write_stand_in_parquet(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic_parquet(target: Path, facts: DatasetFacts) -> None:
     """Write the stand-in to parquet files like Hugging Face's, where images are not sorted by class."""
     rows: dict[str, list[dict[str, object]]] = {"train": [], "validation": []}
-    for split, wnid, name, content in generate_stand_in_images(facts, STAND_IN_WNIDS):
+    for split, wnid, name, content in generate_synthetic_images(facts, SYNTHETIC_WNIDS):
         image = {"bytes": content, "path": name.replace(".JPEG", f"_{wnid}.JPEG")}
-        rows["validation" if split == "test" else "train"].append({"image": image, "label": STAND_IN_WNIDS.index(wnid)})
+        rows["validation" if split == "test" else "train"].append(
+            {"image": image, "label": SYNTHETIC_WNIDS.index(wnid)}
+        )
     target.mkdir(parents=True, exist_ok=True)
     shards = 2
     for part, held in rows.items():

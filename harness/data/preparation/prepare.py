@@ -49,7 +49,7 @@ from harness.data.storage.prepared_dataset import (
 from harness.data.storage.source import SPLITS, SourceDataset, check_source
 from harness.data.storage.splits import balanced_subset, read_image_list
 from harness.specs.datasets import (
-    STAND_IN_SUFFIX,
+    SYNTHETIC_SUFFIX,
     DatasetFacts,
     accepts_copy,
     dataset_facts,
@@ -258,11 +258,11 @@ def _read_files(name: str, folder: Path, say: Say) -> tuple[SourceDataset, Datas
 
 def _generate_files(name: str, staging: StagingFolders) -> Path:
     """Return a folder with the files of a stand-in, which are read like the real ones; the digits need none."""
-    if name.endswith(STAND_IN_SUFFIX):
-        with explain_write_errors(staging.stand_in_source.parent):
-            staging.stand_in_source.mkdir()
-            find_reader(name).write_stand_in(staging.stand_in_source, original_facts(name))
-    return staging.stand_in_source
+    if name.endswith(SYNTHETIC_SUFFIX):
+        with explain_write_errors(staging.synthetic_source.parent):
+            staging.synthetic_source.mkdir()
+            find_reader(name).write_synthetic(staging.synthetic_source, original_facts(name))
+    return staging.synthetic_source
 
 
 def _images_of_splits(source: SourceDataset, splits: Sequence[str]) -> Integers:
@@ -380,7 +380,7 @@ class StagingFolders:
         return self._hidden_folder("old.partial")
 
     @property
-    def stand_in_source(self) -> Path:
+    def synthetic_source(self) -> Path:
         """Return the folder for the files of a small generated dataset, which have the layout of the real dataset."""
         return self._hidden_folder("source.partial")
 
@@ -399,7 +399,7 @@ class StagingFolders:
 
     def clear(self) -> None:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
-        useless = [self.old, self.stand_in_source]
+        useless = [self.old, self.synthetic_source]
         if not (shared_path_exists(self.journal) and shared_path_exists(self.new)):
             useless += [self.new, self.journal, self.unpacked]
         for path in useless:

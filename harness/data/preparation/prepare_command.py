@@ -25,7 +25,7 @@ from harness.data.storage.dataset_names import (
 )
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import (
-    STAND_IN_SUFFIX,
+    SYNTHETIC_SUFFIX,
     accepts_copy,
     dataset_facts,
     find_prepared_datasets,
@@ -43,7 +43,7 @@ class PrepareOptions:
     source: Path | None = None
     imagefolder: Path | None = None
     parquet: list[str] | None = None
-    stand_in: bool = False
+    synthetic: bool = False
     longest_side: int | None = None
     skip_broken: bool = False
     no_labels: bool = False
@@ -79,8 +79,8 @@ def name_dataset(dataset: str | None, options: PrepareOptions, directory: Path) 
         return dataset
     if options.longest_side is not None and not dataset.endswith(f"-{options.longest_side}px"):
         dataset += f"-{options.longest_side}px"
-    if options.stand_in and not dataset.endswith(STAND_IN_SUFFIX):
-        dataset += STAND_IN_SUFFIX
+    if options.synthetic and not dataset.endswith(SYNTHETIC_SUFFIX):
+        dataset += SYNTHETIC_SUFFIX
     dataset_facts(dataset, directory)
     return dataset
 

@@ -17,11 +17,11 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from harness.core.array_types import Integers
-from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, read_pickle
+from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, ImageListing, dataset_root, hold_out_valid
 from harness.data.raw_files.images import ALLOWED_FORMATS
-from harness.data.raw_files.synthetic import generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -121,7 +121,7 @@ def _read_batch(folder: DatasetFolder, file: str, key: str) -> tuple[Integers, N
 def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     path = folder.root / file
     try:
-        content = read_pickle(path, NUMPY_STAND_INS)
+        content = read_pickle(path, NUMPY_SUBSTITUTES)
     except FileNotFoundError as error:
         raise folder.error(f"{path} is missing") from error
     except ForbiddenPickleError as error:
@@ -133,9 +133,9 @@ def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     return content
 
 
-def write_cifar_stand_in(target: Path, facts: DatasetFacts, layout: CifarLayout) -> None:
+def write_synthetic_cifar(target: Path, facts: DatasetFacts, layout: CifarLayout) -> None:
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
-    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
+    for label, number, split in sorted(synthetic_samples(facts), key=lambda sample: sample[1]):
         picture = Image.fromarray(generate_picture(label, number))
         small = np.asarray(picture.resize((SIDE_PIXELS, SIDE_PIXELS), Image.Resampling.BOX))
         images["test" if split == "test" else "train"].append((small.transpose(2, 0, 1).reshape(-1), label))

@@ -22,12 +22,12 @@ from PIL import Image
 
 from harness.data.augmentation import philox
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import STAND_IN_CLASSES, DatasetFacts
+from harness.specs.datasets import SYNTHETIC_CLASSES, DatasetFacts
 
 _KEY = (0x57A2D1, 0)  # key of the random number generator; views use other keys
 
 
-def stand_in_samples(facts: DatasetFacts) -> Iterator[tuple[int, int, str]]:
+def synthetic_samples(facts: DatasetFacts) -> Iterator[tuple[int, int, str]]:
     """Yield the class, the number within the class, and the split of every picture in a generated dataset."""
     classes = max(facts.classes, 1)
     for label in range(classes):
@@ -49,12 +49,12 @@ def generate_picture(label: int, number: int, side: int = 72) -> NDArray[np.uint
     u = _uniforms(label, number, block=0, count=16)
     height, width = (round(side * (8 + 4 * each) / 9) for each in u[:2])
     y, x = np.mgrid[:height, :width] / side
-    tilt = np.pi / 2 * ((label % STAND_IN_CLASSES) / (STAND_IN_CLASSES - 1) + 0.1 * (u[2] - 0.5))
+    tilt = np.pi / 2 * ((label % SYNTHETIC_CLASSES) / (SYNTHETIC_CLASSES - 1) + 0.1 * (u[2] - 0.5))
     across = x * np.cos(tilt) + y * np.sin(tilt)
     stripes = np.sin(2 * np.pi * ((5 + 3 * u[3]) * across + u[4]))
     far = ((x - width / side * u[5]) ** 2 + (y - height / side * u[6]) ** 2) / (0.35 + 0.3 * u[7]) ** 2
     cover = (0.25 + 0.75 * np.exp(-far)) * (0.5 + 0.5 * stripes) * (0.6 + 0.35 * u[8])
-    ink = np.array(colorsys.hsv_to_rgb(label / STAND_IN_CLASSES + 0.45 * (u[9] - 0.5), 0.4 + 0.5 * u[10], 0.9))
+    ink = np.array(colorsys.hsv_to_rgb(label / SYNTHETIC_CLASSES + 0.45 * (u[9] - 0.5), 0.4 + 0.5 * u[10], 0.9))
     ground = np.array(colorsys.hsv_to_rgb(u[11], 0.6 * u[12], 0.2 + 0.5 * u[13]))
     light = 0.85 + 0.3 * (u[14] * x + (1 - u[14]) * y)[..., None]
     colour = light * (ground + cover[..., None] * (ink - ground))

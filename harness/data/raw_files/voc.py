@@ -19,7 +19,7 @@ from PIL import Image
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, ImageListing, concatenate_splits
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, VOID
 from harness.specs.datasets import DatasetFacts
 
@@ -99,7 +99,7 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
 def write_voc2007(root: Path, facts: DatasetFacts) -> None:
     """Write generated pictures with the layout of VOC 2007."""
     lists: dict[str, str] = defaultdict(str)
-    for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
+    for count, (label, number, split) in enumerate(synthetic_samples(facts), start=1):
         image = f"{count:06d}"
         scene = generate_scene(label, number, facts.classes)
         write_file(root / f"JPEGImages/{image}.jpg", encode_jpeg(scene.pixels))
@@ -121,7 +121,7 @@ def write_voc2012(root: Path, sbd: Path, facts: DatasetFacts) -> None:
     lists: dict[Path, str] = defaultdict(str)
     (sbd / "cls").mkdir(parents=True)
     kinds = facts.classes - 1  # class 0 is the background
-    for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
+    for count, (label, number, split) in enumerate(synthetic_samples(facts), start=1):
         image = f"2008_{count:06d}"
         scene = generate_scene(label % kinds, number, kinds)
         content = encode_jpeg(scene.pixels)

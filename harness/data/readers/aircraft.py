@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -22,8 +22,8 @@ WHERE = "the FGVC-Aircraft page of Oxford (https://www.robots.ox.ac.uk/~vgg/data
 _SERVER = "https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft"
 # torchvision has no checksum for this file; this is that of its port to R
 OWNER_FILES = {f"{_SERVER}/archives/fgvc-aircraft-2013b.tar.gz": "d4acdd33327262359767eeaa97a4f732"}
-# the classes that `write_stand_in` generates
-STAND_IN_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
+# the classes that `write_synthetic` generates
+SYNTHETIC_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
 OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
 
 
@@ -41,15 +41,15 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "fgvc-aircraft-2013b/data"
     lists: dict[str, list[str]] = {part: [] for part in OFFICIAL_SPLITS.values()}
-    for label, number, split in stand_in_samples(facts):
+    for label, number, split in synthetic_samples(facts):
         image = f"{1000 * (label + 1) + number:07d}"
         write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
-        lists[OFFICIAL_SPLITS[split]].append(f"{image} {STAND_IN_CLASS_NAMES[label]}")
-    write_file(root / "variants.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+        lists[OFFICIAL_SPLITS[split]].append(f"{image} {SYNTHETIC_CLASS_NAMES[label]}")
+    write_file(root / "variants.txt", "\n".join(SYNTHETIC_CLASS_NAMES) + "\n")
     for part, images in lists.items():
         write_file(root / f"images_variant_{part}.txt", "\n".join(images) + "\n")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -22,7 +22,7 @@ WHERE = (
     "photographs can no longer be fetched, from somebody who has them all"
 )
 HUB_COPY = ("mteb/birdsnap", "fd23015508be94f0b5b59d61630e4ea2536509e4")
-STAND_IN_SPECIES = (  # the classes that `write_stand_in` generates
+SYNTHETIC_SPECIES = (  # the classes that `write_synthetic` generates
     ("Acadian Flycatcher", "Empidonax virescens", "Acadian_Flycatcher"),
     ("Anna's Hummingbird", "Calypte anna", "Annas_Hummingbird"),
     ("Brant", "Branta bernicla", "Brant"),
@@ -50,14 +50,14 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return pictures.to_source_dataset(listing, tuple(row[-1] for row in species), splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset, with the folders and files that the official download script creates."""
     root = target / "birdsnap"
-    names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(STAND_IN_SPECIES, start=1)]
+    names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(SYNTHETIC_SPECIES, start=1)]
     images = ["url\tmd5\tpath\tspecies_id\tbb_x1"]
     testing = ["path"]
-    for label, number, split in stand_in_samples(facts):
-        path = f"{STAND_IN_SPECIES[label][-1]}/{100 * number + label}.jpg"
+    for label, number, split in synthetic_samples(facts):
+        path = f"{SYNTHETIC_SPECIES[label][-1]}/{100 * number + label}.jpg"
         write_file(root / "images" / path, encode_jpeg(generate_picture(label, number)))
         images.append(f"http://localhost/{number}.jpg\t{number:032x}\t{path}\t{label + 1}\t0")
         if split == "test":

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import DatasetFacts
@@ -29,8 +29,8 @@ LAYOUT = "101_ObjectCategories/<class>/*.jpg, 101_ObjectCategories.tar.gz or cal
 WHERE = "CaltechDATA (https://data.caltech.edu/records/mzrjq-6wc02: caltech-101.zip)"
 OWNER_FILES = {"https://data.caltech.edu/records/mzrjq-6wc02/files/caltech-101.zip": "3138e1922a9193bfa496528edbbc45d0"}
 HUB_COPY = ("mteb/Caltech101", "011e51e5fb01f0c820824734edb7a539ab8e6650")
-# the classes that `write_stand_in` generates
-STAND_IN_CLASS_NAMES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
+# the classes that `write_synthetic` generates
+SYNTHETIC_CLASS_NAMES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
@@ -52,11 +52,11 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": test})
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
-    for label, number, _ in stand_in_samples(facts):
+    for label, number, _ in synthetic_samples(facts):
         write_file(
-            target / f"101_ObjectCategories/{STAND_IN_CLASS_NAMES[label]}/image_{number + 1:04d}.jpg",
+            target / f"101_ObjectCategories/{SYNTHETIC_CLASS_NAMES[label]}/image_{number + 1:04d}.jpg",
             encode_jpeg(generate_picture(label, number)),
         )
 

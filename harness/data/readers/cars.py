@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -19,7 +19,7 @@ WHERE = (
     "offers the files: car_devkit.tgz, cars_train.tgz, cars_test.tgz, cars_test_annos_withlabels.mat)"
 )
 HUB_COPY = ("mteb/StanfordCars", "09ffe9bc7864d3f1e851529e5c4b7e05601a04fb")
-STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
+SYNTHETIC_CLASS_NAMES = (  # the classes that `write_synthetic` generates
     "AM General Hummer SUV 2000",
     "Acura RL Sedan 2012",
     "Audi TT RS Coupe 2012",
@@ -47,13 +47,13 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; consecutive images have different classes."""
     from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     root = target / "stanford_cars"
     rows: dict[str, list[tuple[object, ...]]] = {"cars_train": [], "cars_test": []}
-    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
+    for label, number, split in sorted(synthetic_samples(facts), key=lambda sample: sample[1]):
         part = "cars_test" if split == "test" else "cars_train"
         pixels = generate_picture(label, number)
         name = f"{len(rows[part]) + 1:05d}.jpg"
@@ -63,7 +63,7 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     fields = [(name, object) for name in ("bbox_x1", "bbox_y1", "bbox_x2", "bbox_y2", "class", "fname")]
     for file, part in ((TRAIN_ANNOTATIONS, "cars_train"), (TEST_ANNOTATIONS, "cars_test")):
         savemat(root / file, {"annotations": np.array(rows[part], dtype=fields)[None]})
-    savemat(root / "devkit/cars_meta.mat", {"class_names": np.array([STAND_IN_CLASS_NAMES], dtype=object)})
+    savemat(root / "devkit/cars_meta.mat", {"class_names": np.array([SYNTHETIC_CLASS_NAMES], dtype=object)})
 
 
 def _read_annotations(folder: DatasetFolder, file: str, part: str) -> list[tuple[str, int]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
+from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_synthetic_cifar
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -33,6 +33,6 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return read_cifar(source, facts, CIFAR10)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset as pickles, with the same layout as CIFAR-10."""
-    write_cifar_stand_in(target, facts, CIFAR10)
+    write_synthetic_cifar(target, facts, CIFAR10)

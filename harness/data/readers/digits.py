@@ -25,7 +25,7 @@ FACTS = DatasetFacts(
     test_images=500,
     split_id="368a552e0016798d",
     store="raw",
-    stand_in=True,
+    is_toy=True,
     grey=True,
 )
 TITLE = "handwritten digits"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -18,8 +18,8 @@ OWNER_FILES = {
     "https://www.robots.ox.ac.uk/~vgg/data/dtd/download/dtd-r1.0.1.tar.gz": "fff73e5086ae6bdbea199a49dfb8a4c1"
 }
 HUB_COPY = ("mteb/dtd", "96726183040de9e64a590d08eaac8de940dfcbdf")
-# the classes that `write_stand_in` generates
-STAND_IN_CLASS_NAMES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")
+# the classes that `write_synthetic` generates
+SYNTHETIC_CLASS_NAMES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")
 SPLIT_FILES = {"train": "labels/train1.txt", "valid": "labels/val1.txt", "test": "labels/test1.txt"}
 
 
@@ -34,12 +34,12 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "dtd"
     lists: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
-    for label, number, split in stand_in_samples(facts):
-        image = f"{STAND_IN_CLASS_NAMES[label]}/{STAND_IN_CLASS_NAMES[label]}_{number:04d}.jpg"
+    for label, number, split in synthetic_samples(facts):
+        image = f"{SYNTHETIC_CLASS_NAMES[label]}/{SYNTHETIC_CLASS_NAMES[label]}_{number:04d}.jpg"
         write_file(root / "images" / image, encode_jpeg(generate_picture(label, number)))
         lists[split].append(image)
     for split, file in SPLIT_FILES.items():

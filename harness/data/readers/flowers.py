@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -44,7 +44,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one.
 
     As in the real dataset, the images are not in the order of their classes: the images of the last class come first.
@@ -54,7 +54,7 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     root = target / "flowers-102"
     labels: list[int] = []
     parts: dict[str, list[int]] = {variable: [] for variable in OFFICIAL_SPLITS.values()}
-    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: (-sample[0], sample[1])):
+    for label, number, split in sorted(synthetic_samples(facts), key=lambda sample: (-sample[0], sample[1])):
         labels.append(label + 1)
         parts[OFFICIAL_SPLITS[split]].append(len(labels))
         write_file(root / f"jpg/image_{len(labels):05d}.jpg", encode_jpeg(generate_picture(label, number)))

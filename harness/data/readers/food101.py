@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -18,8 +18,8 @@ LAYOUT = "food-101/images/<class>/*.jpg and food-101/meta, or food-101.tar.gz"
 WHERE = "the Food-101 page of ETH Zurich (https://data.vision.ee.ethz.ch/cvl/datasets_extra/food-101/)"
 OWNER_FILES = {"http://data.vision.ee.ethz.ch/cvl/food-101.tar.gz": "85eeb15f3717b99a5da872d97d918f87"}
 HUB_COPY = ("mteb/food101", "7cca05bfde8fdad4a9b39ed14a881c800cc1dca2")
-# the classes that `write_stand_in` generates
-STAND_IN_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpaccio", "beef_tartare")
+# the classes that `write_synthetic` generates
+SYNTHETIC_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpaccio", "beef_tartare")
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
@@ -33,16 +33,16 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "food-101"
     images: dict[str, dict[str, list[str]]] = {"train": defaultdict(list), "test": defaultdict(list)}
-    for label, number, split in stand_in_samples(facts):
-        image = f"{STAND_IN_CLASS_NAMES[label]}/{1000 * number + 39}"
+    for label, number, split in synthetic_samples(facts):
+        image = f"{SYNTHETIC_CLASS_NAMES[label]}/{1000 * number + 39}"
         write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
         part = "test" if split == "test" else "train"
-        images[part][STAND_IN_CLASS_NAMES[label]].append(image)
-    write_file(root / "meta/classes.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+        images[part][SYNTHETIC_CLASS_NAMES[label]].append(image)
+    write_file(root / "meta/classes.txt", "\n".join(SYNTHETIC_CLASS_NAMES) + "\n")
     for split, by_class in images.items():
         write_file(root / f"meta/{split}.json", json.dumps(by_class))
         write_file(root / f"meta/{split}.txt", "".join(f"{image}\n" for each in by_class.values() for image in each))

@@ -21,7 +21,7 @@ from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.archives import TarReader, list_members
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_last_by_md5
 from harness.specs.datasets import DatasetFacts
@@ -40,8 +40,8 @@ WHERE = (
     "Kaggle's imagenet-object-localization-challenge, or the parquet files of imagenet-1k on Hugging Face"
 )
 READS_PARQUET = True
-# the classes that `write_stand_in` generates
-STAND_IN_WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")
+# the classes that `write_synthetic` generates
+SYNTHETIC_WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")
 DEVKIT = "ILSVRC2012_devkit_t12"
 TAR_FILES = {"train": "ILSVRC2012_img_train.tar", "test": "ILSVRC2012_img_val.tar"}
 KAGGLE_FOLDER = "ILSVRC/Data/CLS-LOC"
@@ -68,9 +68,9 @@ def read(source: Path, facts: DatasetFacts, wanted: tuple[str, ...] = ()) -> Sou
     return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE), wanted)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts, wnids: tuple[str, ...] = STAND_IN_WNIDS) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts, wnids: tuple[str, ...] = SYNTHETIC_WNIDS) -> None:
     """Write a small generated dataset with a folder for each class."""
-    for split, wnid, name, content in generate_stand_in_images(facts, wnids):
+    for split, wnid, name, content in generate_synthetic_images(facts, wnids):
         write_file(target / ("val" if split == "test" else "train") / wnid / name, content)
 
 
@@ -237,13 +237,13 @@ def _hold_out_valid(facts: DatasetFacts, names: list[str], official_splits: dict
     return {"train": train, "valid": valid, "test": official_splits["test"]}
 
 
-def generate_stand_in_images(facts: DatasetFacts, wnids: tuple[str, ...]) -> Iterator[tuple[str, str, str, bytes]]:
+def generate_synthetic_images(facts: DatasetFacts, wnids: tuple[str, ...]) -> Iterator[tuple[str, str, str, bytes]]:
     """Yield the split, class, file name and content of each image in the generated dataset.
 
     Consecutive images differ in class.
     """
     tests = 0
-    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
+    for label, number, split in sorted(synthetic_samples(facts), key=lambda sample: sample[1]):
         wnid = wnids[label]
         if split == "test":
             tests += 1

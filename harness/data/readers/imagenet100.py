@@ -39,6 +39,6 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return imagenet.read(source, facts, WNIDS[: facts.classes])
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with a folder for each of the first classes."""
-    imagenet.write_stand_in(target, facts, WNIDS)
+    imagenet.write_synthetic(target, facts, WNIDS)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
-from harness.data.readers.imagenet import STAND_IN_WNIDS, list_class_images
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
+from harness.data.readers.imagenet import SYNTHETIC_WNIDS, list_class_images
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -35,14 +35,14 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one.
 
     All files are named as in ImageNet's train split.
     """
-    for label, number, split in stand_in_samples(facts):
+    for label, number, split in synthetic_samples(facts):
         part = "val" if split == "test" else "train"
-        wnid = STAND_IN_WNIDS[label]
+        wnid = SYNTHETIC_WNIDS[label]
         content = encode_jpeg(generate_picture(label, number))
         write_file(target / f"imagenette2/{part}/{wnid}/{wnid}_{number}.JPEG", content)
 

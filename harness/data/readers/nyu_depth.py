@@ -20,7 +20,7 @@ from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
 from harness.data.raw_files.matlab import open_array
-from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
+from harness.data.raw_files.synthetic import generate_picture, synthetic_samples
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import DatasetFacts
@@ -66,7 +66,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     )
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one.
 
     Brighter pixels are closer to the camera, so that a network can learn the depth from the picture.
@@ -74,7 +74,7 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     scenes = ("basement_0001a", "office_0003")
-    for label, number, split in stand_in_samples(facts):
+    for label, number, split in synthetic_samples(facts):
         pixels = generate_picture(label, number)
         depth = (1 + 8 * (1 - pixels.mean(axis=2) / 255)).astype(np.float32)
         scene = "val/official" if split == "test" else f"train/{scenes[number % len(scenes)]}"

@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from harness.core.array_types import Integers
 from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.matlab import open_array
-from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
+from harness.data.raw_files.synthetic import generate_picture, synthetic_samples
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
@@ -41,7 +41,7 @@ OWNER_FILES = {
 }
 FRAMES_FILE = "nyu_depth_v2_labeled.mat"
 SPLITS_FILE = "splits.mat"
-STAND_IN_HEIGHT, STAND_IN_WIDTH = 60, 80  # of the images that `write_stand_in` generates; an eighth of the real size
+SYNTHETIC_HEIGHT, SYNTHETIC_WIDTH = 60, 80  # of the images that `write_synthetic` generates; an eighth of the real size
 HEADER_BYTES = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
 
 
@@ -60,7 +60,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     )
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; test and training images alternate.
 
     Brighter pixels are closer to the camera, so that a network can learn the depth from the picture.
@@ -68,9 +68,9 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
     from scipy.io import savemat  # noqa: PLC0415 - slow to import
 
-    rows = sorted(stand_in_samples(facts), key=lambda sample: sample[1] % 4)
+    rows = sorted(synthetic_samples(facts), key=lambda sample: sample[1] % 4)
     pixels = np.stack(
-        [generate_picture(label, number, side=90)[:STAND_IN_HEIGHT, :STAND_IN_WIDTH] for label, number, _ in rows]
+        [generate_picture(label, number, side=90)[:SYNTHETIC_HEIGHT, :SYNTHETIC_WIDTH] for label, number, _ in rows]
     )
     depths = (1 + 8 * (1 - pixels.mean(axis=3) / 255)).astype(np.float32)
     with h5py.File(target / FRAMES_FILE, "w", userblock_size=HEADER_BYTES) as file:

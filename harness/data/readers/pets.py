@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -24,8 +24,8 @@ OWNER_FILES = {
     "https://www.robots.ox.ac.uk/~vgg/data/pets/data/annotations.tar.gz": "95a8c909bbe2e81eed6a22bccdf3f68f",
 }
 HUB_COPY = ("mteb/OxfordPets", "557b480fae8d69247be74d9503b378a09425096f")
-# the classes that `write_stand_in` generates
-STAND_IN_BREEDS = ("Abyssinian", "american_bulldog", "Egyptian_Mau", "Russian_Blue", "yorkshire_terrier")
+# the classes that `write_synthetic` generates
+SYNTHETIC_BREEDS = ("Abyssinian", "american_bulldog", "Egyptian_Mau", "Russian_Blue", "yorkshire_terrier")
 CAT_BREEDS = ("Abyssinian", "Egyptian_Mau", "Russian_Blue")
 
 
@@ -46,15 +46,15 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, tuple(breeds[label] for label in sorted(breeds)), splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset, in which the first image of each class is a PNG file whose name ends in .jpg."""
     root = target / "oxford-iiit-pet"
     lists: dict[str, list[str]] = {"trainval": [], "test": []}
-    for label, number, split in stand_in_samples(facts):
-        image = f"{STAND_IN_BREEDS[label]}_{number + 1}"
+    for label, number, split in synthetic_samples(facts):
+        image = f"{SYNTHETIC_BREEDS[label]}_{number + 1}"
         pixels = generate_picture(label, number)
         write_file(root / f"images/{image}.jpg", encode_jpeg(pixels) if number else encode_png(pixels))
-        species = 1 if STAND_IN_BREEDS[label] in CAT_BREEDS else 2
+        species = 1 if SYNTHETIC_BREEDS[label] in CAT_BREEDS else 2
         lists["test" if split == "test" else "trainval"].append(f"{image} {label + 1} {species} 1")
     for part, images in lists.items():
         write_file(root / f"annotations/{part}.txt", "\n".join(images) + "\n")

@@ -12,7 +12,7 @@ from pathlib import Path
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -28,8 +28,8 @@ OWNER_FILES = {
     f"{_SERVER}/train_large_places365standard.tar": "67e186b496a84c929568076ed01a8aa1",
     f"{_SERVER}/val_large.tar": "9b71c4993ad89d2d8bcbdc4aef38042f",
 }
-# the classes that `write_stand_in` generates
-STAND_IN_CLASS_NAMES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
+# the classes that `write_synthetic` generates
+SYNTHETIC_CLASS_NAMES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
 SPLIT_FILES = {"train": "places365_train_standard.txt", "test": "places365_val.txt"}
 TRAIN_ARCHIVES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
 # for each size, what the copy is called, and the name of its dataset
@@ -56,22 +56,22 @@ def read(source: Path, facts: DatasetFacts, size: str = "large") -> SourceDatase
     return replace(dataset, names=listing.names)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts, size: str = "large") -> None:
+def write_synthetic(target: Path, facts: DatasetFacts, size: str = "large") -> None:
     """Write a small generated dataset with the same folders and file formats as a copy of Places365."""
     lines: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
-    for label, number, split in stand_in_samples(facts):
+    for label, number, split in synthetic_samples(facts):
         part = "test" if split == "test" else "train"
         if part == "test":
             folder = f"val_{size}"
             image = f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
         else:
             folder = f"data_{size}_standard"
-            image = f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
+            image = f"{SYNTHETIC_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
         write_file(target / f"places365/{folder}/{image.lstrip('/')}", encode_jpeg(generate_picture(label, number)))
         lines[part].append(f"{image} {label}")
     for part, file in SPLIT_FILES.items():
         write_file(target / "places365" / file, "\n".join(lines[part]) + "\n")
-    categories = "".join(f"{name} {number}\n" for number, name in enumerate(STAND_IN_CLASS_NAMES))
+    categories = "".join(f"{name} {number}\n" for number, name in enumerate(SYNTHETIC_CLASS_NAMES))
     write_file(target / "places365/categories_places365.txt", categories)
 
 

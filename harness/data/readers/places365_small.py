@@ -21,4 +21,4 @@ OWNER_FILES = {
 }
 
 read = partial(places365.read, size="256")
-write_stand_in = partial(places365.write_stand_in, size="256")
+write_synthetic = partial(places365.write_synthetic, size="256")

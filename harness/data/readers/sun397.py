@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, hold_out_valid
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
@@ -21,7 +21,7 @@ TITLE = "SUN397"
 LAYOUT = "SUN397/<letter>/<scene>/*.jpg and Partitions/, or SUN397.tar.gz and Partitions.zip"
 WHERE = "the SUN397 page of Princeton (https://vision.princeton.edu/projects/2010/SUN/: SUN397.tar.gz, Partitions.zip)"
 HUB_COPY = ("tanganke/sun397", "9c4afd6174afa3974f209a0ef099dbbe244dfd27")  # MTEB's has other counts
-STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
+SYNTHETIC_CLASS_NAMES = (  # the classes that `write_synthetic` generates
     "/a/abbey",
     "/a/airplane_cabin",
     "/a/apartment_building/outdoor",
@@ -48,17 +48,17 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, splits)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; one image of each class belongs to no split."""
     root = target / "SUN397"
     lists: dict[str, list[str]] = {"Training_01.txt": [], "Testing_01.txt": []}
-    for label, number, split in stand_in_samples(facts):
-        image = f"{STAND_IN_CLASS_NAMES[label]}/sun_{number:04d}{label}.jpg"
+    for label, number, split in synthetic_samples(facts):
+        image = f"{SYNTHETIC_CLASS_NAMES[label]}/sun_{number:04d}{label}.jpg"
         write_file(root / image[1:], encode_jpeg(generate_picture(label, number)))
         lists["Testing_01.txt" if split == "test" else "Training_01.txt"].append(image)
-    for label, name in enumerate(STAND_IN_CLASS_NAMES):
+    for label, name in enumerate(SYNTHETIC_CLASS_NAMES):
         write_file(root / f"{name[1:]}/sun_unlisted.jpg", encode_jpeg(generate_picture(label, 1000)))
-    write_file(root / "ClassName.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+    write_file(root / "ClassName.txt", "\n".join(SYNTHETIC_CLASS_NAMES) + "\n")
     for file, images in lists.items():
         write_file(target / "Partitions" / file, "\n".join(images) + "\n")
 

@@ -52,7 +52,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, target=lambda number: encode_labels(flags[number]))
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of VOC 2007, with classes and boxes."""
     write_voc2007(target / VOC2007_FOLDER, facts)
 

@@ -85,7 +85,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, target=target, target_file=files.__getitem__)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layouts of VOC 2012 and the SBD."""
     write_voc2012(target / VOC2012_FOLDER, target / SBD_FOLDER, facts)
 

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, RawArray, read_pickle
+from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, RawArray, read_pickle
 
 _HEADS = ("projector/", "predictor/", "classifier")
 _BLOCK = re.compile(r"block_group_(\d+)/~/block_(\d+)/~/(?:(conv|batchnorm)_(\d+)|shortcut_(conv|batchnorm))")
@@ -26,7 +26,7 @@ class DeepMindCheckpointError(ConfigError):
 def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
     """Return the online encoder of a checkpoint, with torchvision's names for its tensors."""
     try:
-        checkpoint = read_pickle(path, _STAND_INS)
+        checkpoint = read_pickle(path, _SUBSTITUTES)
     except ForbiddenPickleError as error:
         raise DeepMindCheckpointError(
             f"{path} {error}, which no BYOL checkpoint needs; refused, and none of its code was run"
@@ -126,7 +126,7 @@ def _skip_scalar(_kind: Any, _data: Any) -> None:
 
 
 _STATE = _create_named_tuple("state", ("online_params", "target_params", "online_state", "target_state", "opt_state"))
-_STAND_INS = NUMPY_STAND_INS | {
+_SUBSTITUTES = NUMPY_SUBSTITUTES | {
     "numpy.core.multiarray.scalar": _skip_scalar,
     "numpy._core.multiarray.scalar": _skip_scalar,
     "dill._dill._create_array": _create_array,

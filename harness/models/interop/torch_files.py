@@ -26,7 +26,7 @@ from torch.serialization import MAGIC_NUMBER, safe_globals
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
-from harness.core.restricted_pickle import ForbiddenPickleError, StandInUnpickler
+from harness.core.restricted_pickle import ForbiddenPickleError, RestrictedUnpickler
 from harness.core.text import escape_controls
 from harness.models.interop.import_options import metadata_file
 from harness.models.interop.resnets import TORCH_CONVENTIONS, EncoderConventions
@@ -139,7 +139,7 @@ class Skipped:
         type(self).container = list
 
 
-class _Survey(StandInUnpickler):
+class _Survey(RestrictedUnpickler):
     """A first reading of a checkpoint's pickle, which builds nothing, but finds the stand-ins that it needs."""
 
     def __init__(self, file: IO[bytes]) -> None:
@@ -155,10 +155,10 @@ class _Survey(StandInUnpickler):
             modern = f"{IMPORT_MAPPING.get(module, module)}.{name}"
         if _HOSTILE.fullmatch(modern):
             raise ForbiddenPickleError(f"asks for {modern}")
-        if modern not in self.stand_ins:
-            self.stand_ins[modern] = type("Skipped", (Skipped,), {"name": modern})
-        self.stand_ins[f"{module}.{name}"] = self.stand_ins[modern]
-        return self.stand_ins[modern]
+        if modern not in self.substitutes:
+            self.substitutes[modern] = type("Skipped", (Skipped,), {"name": modern})
+        self.substitutes[f"{module}.{name}"] = self.substitutes[modern]
+        return self.substitutes[modern]
 
     def persistent_load(self, reference: Any) -> Any:
         _, kind, key, *_ = reference
@@ -190,11 +190,11 @@ def _load_archive(file: IO[bytes]) -> Any:
     survey.load()
     # for the names that torch allows by itself, it ignores these stand-ins
     allowed: list[Any] = []
-    for name, stand_in in survey.stand_ins.items():
-        if getattr(stand_in, "is_tensor", False):
+    for name, substitute in survey.substitutes.items():
+        if getattr(substitute, "is_tensor", False):
             allowed.append((Tensor, name))
         else:
-            allowed.append((stand_in, name))
+            allowed.append((substitute, name))
     file.seek(0)
     with safe_globals(allowed), warnings.catch_warnings(action="ignore"):  # torch's warnings are for programmers
         return torch.load(file, map_location="cpu", weights_only=True, encoding="latin1")

@@ -90,7 +90,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
         caption += f", with {join_words(added)}"
     tables = plot.tables.values()
     facts = list(dict.fromkeys(table.scale_note for table in tables if table.scale_note))
-    if any(table.stand_in for table in tables):
+    if any(table.is_toy for table in tables):
         facts.append("stand-in data, not comparable with the published numbers")
     if any(table.in_float16 for table in tables):
         facts.append("in float16")

@@ -40,13 +40,13 @@ class PreparedDatasets:
 
     Attributes:
         counts: our numbers for Table 10, by cell and metric.
-        stand_ins: whether the numbers in `counts` are those of generated stand-ins instead of the real datasets.
+        synthetic: whether the numbers in `counts` are those of generated stand-ins instead of the real datasets.
         commands: the commands that prepare missing datasets, by table and by the cell whose runs need them.
 
     """
 
     counts: Mapping[tuple[str, str], float] = field(default_factory=dict)
-    stand_ins: bool = False
+    synthetic: bool = False
     commands: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
 
 

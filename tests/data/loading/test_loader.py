@@ -30,7 +30,7 @@ from harness.data.loading.batch import Batch, DrawViewParams, classifier_labels
 from harness.data.loading.loader import Loader, MemoryReader, PillowReader, decode_image
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.preparation.prepare import prepare_dataset
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples
 from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write_beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, PRESENT
@@ -458,5 +458,5 @@ def test_each_image_of_voc_has_its_own_flags_in_any_batch(data: Path) -> None:
     assert (shown > 0).all()
     whole = classifier_labels(read_split(voc, "train", 1000)[0], "labels")
     assert torch.equal(flags, whole)
-    main = [label for label, _, split in stand_in_samples(voc.facts) if split == "train"]
+    main = [label for label, _, split in synthetic_samples(voc.facts) if split == "train"]
     assert shown.sum() >= len(main), "each image must show the class for which it was generated"

@@ -439,7 +439,7 @@ def test_a_missing_source_says_which_files_are_needed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_source_files_of_a_stand_in_are_deleted(tmp_path: Path) -> None:
+def test_the_source_files_of_a_synthetic_dataset_are_deleted(tmp_path: Path) -> None:
     manifest = prepare_dataset("pets-stand-in", tmp_path, silent)
     assert manifest.counts == {"train": 120, "valid": 30, "test": 50}
     assert manifest.images["converted"] == {"PNG RGB": 5}

@@ -33,11 +33,11 @@ def test_one_command_prepares_smaller_images_and_adds_a_list(
     here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     facts = dataset_facts("imagenet-stand-in")
-    find_reader("imagenet").write_stand_in(tmp_path / "official", facts)
+    find_reader("imagenet").write_synthetic(tmp_path / "official", facts)
     names = [f"{path.name}\n" for path in sorted(tmp_path.glob("official/train/*/*"))]
     (tmp_path / "few.txt").write_text("".join(names[::20]))
     with pytest.MonkeyPatch.context() as patch:
-        replace_facts(patch, "imagenet-256px", replace(facts, store="longest-side-80", stand_in=False))
+        replace_facts(patch, "imagenet-256px", replace(facts, store="longest-side-80", is_toy=False))
         source = ["--source", str(tmp_path / "official"), "--skip-broken", "--list", f"simclr-1={tmp_path / 'few.txt'}"]
         assert main(["prepare", "imagenet", "--longest-side", "256", *source]) == 0
     told = capsys.readouterr().out.splitlines()
@@ -54,7 +54,7 @@ def test_options_select_the_same_dataset_as_the_full_name(tmp_path: Path) -> Non
         return name_dataset(dataset, PrepareOptions(**options), tmp_path)
 
     assert name("food101") == "food101"
-    assert name("food101", stand_in=True) == name("food101-stand-in", stand_in=True) == "food101-stand-in"
+    assert name("food101", synthetic=True) == name("food101-stand-in", synthetic=True) == "food101-stand-in"
     assert name("imagenet", longest_side=500) == name("imagenet-500px") == "imagenet-500px"
     for unknown in ("food101-123px", "cifar10-256px", "digits-stand-in", "voc2007_boxes"):
         with raises_naming(DataError, unknown):
@@ -79,7 +79,7 @@ def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytes
     ("command", "names"),
     [
         (["food101"], ["food101", "--source"]),
-        (["--stand-in"], ["`harness prepare`"]),
+        (["--synthetic"], ["`harness prepare`"]),
         (["food101", "--list", "mine"], ["--list", "LIST=FILE"]),
         (["food101", "--longest-side", "0"], ["--longest-side", 1]),
         (["food102"], ["food102", "food101"]),
@@ -95,7 +95,7 @@ def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
 
 
 @pytest.mark.slow
-def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
+def test_a_sweep_generates_only_synthetic_datasets(here: Site) -> None:
     generate_missing_datasets({"flowers", "flowers-stand-in"}, here.data, lambda _: None)
     assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
 

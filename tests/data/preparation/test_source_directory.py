@@ -17,7 +17,7 @@ from harness.core.errors import DataError
 from harness.data.preparation import convert
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.raw_files import archives
-from harness.specs.datasets import STAND_IN_SUFFIX, find_reader, original_facts
+from harness.specs.datasets import SYNTHETIC_SUFFIX, find_reader, original_facts
 from tests.support.datasets import list_modification_times, shrink_dataset
 from tests.support.messages import raises_naming
 
@@ -79,9 +79,9 @@ LAYOUTS = [
 
 
 def _write_source(name: str, source: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    classes = original_facts(name + STAND_IN_SUFFIX).classes or 1
+    classes = original_facts(name + SYNTHETIC_SUFFIX).classes or 1
     facts = shrink_dataset(monkeypatch, name, train_images=3 * classes, valid_images=classes, test_images=classes)
-    find_reader(name).write_stand_in(source, facts)
+    find_reader(name).write_synthetic(source, facts)
     return source
 
 

@@ -174,7 +174,7 @@ def test_the_check_exits_with_0_if_intact_1_if_damaged_and_2_if_unknown(
     """Check the exit codes: 0 for an intact dataset, 1 for a damaged dataset, and 2 for an unknown name."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("HARNESS_DATA", str(directory))
-    assert main(["prepare", "pets", "--stand-in", "--check"]) == 0
+    assert main(["prepare", "pets", "--synthetic", "--check"]) == 0
     (verdict,) = capsys.readouterr().out.splitlines()
     assert mentions(verdict, "pets-stand-in")
     (directory / "pets-stand-in" / "lists" / "test.npy").unlink()

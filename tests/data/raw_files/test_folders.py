@@ -36,7 +36,7 @@ def _facts(name: str) -> DatasetFacts:
 def pristine(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Path]:
     """Return the name of a dataset and a folder with generated files in its format; tests must not change them."""
     root = tmp_path_factory.mktemp(request.param)
-    find_reader(request.param).write_stand_in(root, _facts(request.param))
+    find_reader(request.param).write_synthetic(root, _facts(request.param))
     return request.param, root
 
 
@@ -48,7 +48,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     def make(name: str) -> Path:
         if name not in roots:
             roots[name] = tmp_path_factory.mktemp(name)
-            find_reader(name).write_stand_in(roots[name], _facts(name))
+            find_reader(name).write_synthetic(roots[name], _facts(name))
         return roots[name]
 
     return make
@@ -83,7 +83,7 @@ def _same(one: SourceDataset, other: SourceDataset) -> None:
     ]
 
 
-def test_every_stand_in_has_the_declared_samples(pristine: tuple[str, Path]) -> None:
+def test_every_synthetic_dataset_has_the_declared_samples(pristine: tuple[str, Path]) -> None:
     """Check counts, labels and image bytes of each dataset, and that no image is in two splits."""
     name, root = pristine
     facts = _facts(name)

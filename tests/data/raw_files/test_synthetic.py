@@ -9,7 +9,7 @@ from PIL import Image
 from sklearn.linear_model import LogisticRegression
 
 from harness.data.raw_files.synthetic import generate_picture
-from harness.specs.datasets import STAND_IN_CLASSES
+from harness.specs.datasets import SYNTHETIC_CLASSES
 
 TRAIN, TEST = 40, 20  # number of training and test pictures in each class
 
@@ -17,7 +17,7 @@ TRAIN, TEST = 40, 20  # number of training and test pictures in each class
 @pytest.fixture(scope="module")
 def pictures() -> list[list[np.ndarray]]:
     """Return some pictures of every class."""
-    return [[generate_picture(label, number) for number in range(TRAIN + TEST)] for label in range(STAND_IN_CLASSES)]
+    return [[generate_picture(label, number) for number in range(TRAIN + TEST)] for label in range(SYNTHETIC_CLASSES)]
 
 
 @pytest.mark.slow
@@ -34,8 +34,8 @@ def test_classes_differ_in_texture_more_than_in_colour(pictures: list[list[np.nd
 
 def _accuracy(features: np.ndarray) -> float:
     features = (features - features.mean(0)) / features.std(0)
-    labels = np.repeat(np.arange(STAND_IN_CLASSES), TRAIN + TEST)
-    train = np.tile(np.arange(TRAIN + TEST) < TRAIN, STAND_IN_CLASSES)
+    labels = np.repeat(np.arange(SYNTHETIC_CLASSES), TRAIN + TEST)
+    train = np.tile(np.arange(TRAIN + TEST) < TRAIN, SYNTHETIC_CLASSES)
     return float(
         LogisticRegression(max_iter=500).fit(features[train], labels[train]).score(features[~train], labels[~train])
     )

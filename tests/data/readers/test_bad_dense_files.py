@@ -28,10 +28,10 @@ from tests.support.tiers import soak_except
 pytestmark = pytest.mark.slow
 
 WRITERS = {
-    "voc2007-boxes": voc2007_boxes.write_stand_in,
-    "voc2012": voc2012.write_stand_in,
-    "nyu-depth": nyu_depth.write_stand_in,
-    "nyu-depth-labelled": nyu_depth_labelled.write_stand_in,
+    "voc2007-boxes": voc2007_boxes.write_synthetic,
+    "voc2012": voc2012.write_synthetic,
+    "nyu-depth": nyu_depth.write_synthetic,
+    "nyu-depth-labelled": nyu_depth_labelled.write_synthetic,
 }
 ANNOTATION = "Annotations/000003.xml"
 MASK, SBD = "SegmentationClass/2008_000002.png", "cls/2008_000001.mat"

@@ -32,8 +32,8 @@ Reader = Callable[[Path, DatasetFacts], SourceDataset]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of CIFAR-10 and CIFAR-100."""
     target = tmp_path_factory.mktemp("cifar")
-    cifar10.write_stand_in(target, TEN)
-    cifar100.write_stand_in(target, HUNDRED)
+    cifar10.write_synthetic(target, TEN)
+    cifar100.write_synthetic(target, HUNDRED)
     return target
 
 

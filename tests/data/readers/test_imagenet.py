@@ -21,11 +21,11 @@ from torchvision.datasets import ImageFolder
 from harness.cli import main
 from harness.core.errors import DataError
 from harness.data.readers import imagenet100
-from harness.data.readers.imagenet import STAND_IN_WNIDS, read, write_stand_in
+from harness.data.readers.imagenet import SYNTHETIC_WNIDS, read, write_synthetic
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import dataset_facts
 from tests.support.datasets import list_modification_times, shrink_dataset
-from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.imagenet_parquet import write_synthetic_parquet
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
@@ -36,7 +36,7 @@ FACTS = dataset_facts("imagenet-stand-in")
 def tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in ImageNet's layout of class folders."""
     target = tmp_path_factory.mktemp("tree")
-    write_stand_in(target, FACTS)
+    write_synthetic(target, FACTS)
     return target
 
 
@@ -44,7 +44,7 @@ def tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def shards(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of ImageNet's parquet files."""
     target = tmp_path_factory.mktemp("shards")
-    write_stand_in_parquet(target, FACTS)
+    write_synthetic_parquet(target, FACTS)
     return target
 
 
@@ -81,7 +81,7 @@ def test_images_and_labels_equal_torchvisions(tree: Path) -> None:
     for number, (name, label) in enumerate(zip(source.names, source.labels, strict=True)):
         assert label == expected[name][0]
         assert source.image(number) == Path(expected[name][1]).read_bytes()
-    assert source.classes == STAND_IN_WNIDS
+    assert source.classes == SYNTHETIC_WNIDS
 
 
 def test_the_validation_images_are_the_last_by_md5(tree: Path) -> None:
@@ -120,7 +120,7 @@ def flatten(tree: Path) -> dict[str, str]:
 
 def write_devkit(root: Path, classes: dict[str, str]) -> None:
     """Write ImageNet's devkit, in which the class numbers do not follow the order of the class folders."""
-    order = [STAND_IN_WNIDS[number] for number in (3, 0, 4, 1, 2)]
+    order = [SYNTHETIC_WNIDS[number] for number in (3, 0, 4, 1, 2)]
     data = root / "ILSVRC2012_devkit_t12/data"
     data.mkdir(parents=True)
     truth = "".join(f"{1 + order.index(classes[name])}\n" for name in sorted(classes))
@@ -149,7 +149,7 @@ def tars(own_tree: Path, tmp_path: Path) -> Path:
     for folder in (own_tree / "train").iterdir():
         inner = tmp_path / f"{folder.name}.tar"
         subprocess.run(["tar", "-cf", inner, "-C", folder, *sorted(os.listdir(folder), reverse=True)], check=True)
-    names = [f"{wnid}.tar" for wnid in (*STAND_IN_WNIDS[2:], *STAND_IN_WNIDS[:2])]
+    names = [f"{wnid}.tar" for wnid in (*SYNTHETIC_WNIDS[2:], *SYNTHETIC_WNIDS[:2])]
     subprocess.run(["tar", "-cf", target / "ILSVRC2012_img_train.tar", "-C", tmp_path, *names], check=True)
     subprocess.run(["tar", "-cf", target / "ILSVRC2012_img_val.tar", "-C", own_tree / "val", "."], check=True)
     devkit = "ILSVRC2012_devkit_t12"
@@ -210,7 +210,7 @@ def test_kaggle_s_folders_are_read_with_their_list(tree: Path, own_tree: Path, t
         read(kaggle, FACTS)
 
 
-TWO_CLASSES = STAND_IN_WNIDS[1], STAND_IN_WNIDS[3]
+TWO_CLASSES = SYNTHETIC_WNIDS[1], SYNTHETIC_WNIDS[3]
 FACTS_OF_TWO = replace(FACTS, classes=2, train_images=48, valid_images=12, test_images=20)
 
 
@@ -226,7 +226,7 @@ def kaggle(own_tree: Path) -> Path:
 def test_some_classes_of_any_layout_equal_a_folder_with_only_these(
     layout: str, tree: Path, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    others = set(STAND_IN_WNIDS) - set(TWO_CLASSES)
+    others = set(SYNTHETIC_WNIDS) - set(TWO_CLASSES)
     only = shutil.copytree(tree, tmp_path / "only", ignore=shutil.ignore_patterns(*others))
     source = request.getfixturevalue(layout)
     expected = read(only, FACTS_OF_TWO)

@@ -20,7 +20,7 @@ FACTS = dataset_facts("imagenette-stand-in")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of Imagenette."""
     target = tmp_path_factory.mktemp("imagenette")
-    imagenette.write_stand_in(target, FACTS)
+    imagenette.write_synthetic(target, FACTS)
     return target
 
 

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.readers.nyu_depth import WHERE, read, write_stand_in
+from harness.data.readers.nyu_depth import WHERE, read, write_synthetic
 from harness.data.storage.targets import check_target, decode_depth
 from harness.specs.datasets import dataset_facts
 from tests.support.messages import raises_naming
@@ -24,7 +24,7 @@ FACTS = dataset_facts("nyu-depth-stand-in")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth."""
     target = tmp_path_factory.mktemp("nyu")
-    write_stand_in(target, FACTS)
+    write_synthetic(target, FACTS)
     return target
 
 

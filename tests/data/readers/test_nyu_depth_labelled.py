@@ -28,7 +28,7 @@ COUNT = 40
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth's MATLAB files."""
     target = tmp_path_factory.mktemp("nyu")
-    nyu_depth_labelled.write_stand_in(target, FACTS)
+    nyu_depth_labelled.write_synthetic(target, FACTS)
     return target
 
 

@@ -11,7 +11,7 @@ import pytest
 from torchvision.datasets import Places365
 
 from harness.core.errors import DataError
-from harness.data.readers.places365 import STAND_IN_CLASS_NAMES, read, write_stand_in
+from harness.data.readers.places365 import SYNTHETIC_CLASS_NAMES, read, write_synthetic
 from harness.specs.datasets import dataset_facts, find_reader
 from tests.support.messages import raises_naming
 
@@ -22,7 +22,7 @@ FACTS = dataset_facts("places365-stand-in")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of Places365."""
     target = tmp_path_factory.mktemp("places365")
-    write_stand_in(target, FACTS)
+    write_synthetic(target, FACTS)
     return target
 
 
@@ -45,7 +45,7 @@ def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.Mo
             assert source.labels[number] == label
         start += len(theirs)
     assert start == len(source.names)
-    assert list(source.classes) == theirs.classes == list(STAND_IN_CLASS_NAMES)
+    assert list(source.classes) == theirs.classes == list(SYNTHETIC_CLASS_NAMES)
     assert source.splits["test"].tolist() == list(range(150, 200))
     np.testing.assert_array_equal(np.bincount(source.labels[source.splits["valid"]]), [6] * 5)
 
@@ -101,7 +101,7 @@ def test_the_two_copies_are_different_datasets(home: Path) -> None:
     with raises_naming(DataError, "val_large.tar", "places365-small"):
         read(home, FACTS)
     assert dataset_facts("places365-small").images("train+valid") == 1_803_460
-    write_stand_in(home.parent, FACTS)
+    write_synthetic(home.parent, FACTS)
     (home / "val_256/Places365_val_00000050.jpg").write_bytes(b"small")
     assert find_reader("places365-small").read(home, FACTS).image(199) == b"small" != read(home, FACTS).image(199)
     shutil.rmtree(home / "data_256")

@@ -27,8 +27,8 @@ SIZES = {"train": 120, "valid": 30, "test": 50}
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of VOC 2007 and VOC 2012."""
     target = tmp_path_factory.mktemp("voc")
-    voc2007.write_stand_in(target, LABELS)
-    voc2012.write_stand_in(target, MASKS)
+    voc2007.write_synthetic(target, LABELS)
+    voc2012.write_synthetic(target, MASKS)
     return target
 
 

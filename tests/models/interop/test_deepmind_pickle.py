@@ -59,12 +59,12 @@ def head(name: str, size: str, inputs: int) -> MLP:
         """Unpickler for a trusted file, independent of the package's own reader."""
 
         def find_class(self, module: str, name: str) -> Any:
-            stand_ins = {
+            substitutes = {
                 "_create_array": lambda make, arguments, state, _: [a := make(*arguments), a.__setstate__(state)][0],
                 "_create_namedtuple": lambda name, fields, *_: namedtuple(name, fields),
                 "FlatMapping": dict,
             }
-            return stand_ins.get(name) or super().find_class(module, name)
+            return substitutes.get(name) or super().find_class(module, name)
 
     with (CHECKPOINTS / f"byol_{size}_checkpoint.pkl").open("rb") as file:
         online = Trusting(file).load()["experiment_state"]

@@ -185,7 +185,7 @@ def test_torchscript_is_not_called_damage(tmp_path: Path) -> None:
         read_checkpoint(tmp_path / "x.pt")
 
 
-def test_stand_ins_do_not_outlive_the_reading(tmp_path: Path) -> None:
+def test_substitutes_do_not_outlive_the_reading(tmp_path: Path) -> None:
     torch.save({"settings": Settings.Inner()}, tmp_path / "x.pth")
     read_checkpoint(tmp_path / "x.pth")
     with pytest.raises(pickle.UnpicklingError):

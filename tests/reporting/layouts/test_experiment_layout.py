@@ -78,7 +78,7 @@ def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record]
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
-def test_rows_stand_in_the_order_in_which_they_were_typed(write: Callable[..., Record]) -> None:
+def test_rows_are_in_the_order_in_which_they_were_typed(write: Callable[..., Record]) -> None:
     methods = ["--method", "simclr", "--method", "byol"]
     declare(["sweep", *methods, "--grid", "optimizer.base_lr=3,0.3,30", "--name", "mine"])
     finish(write, "mine", {"simclr-base_lr30": 90.0, "simclr-base_lr0.3": 80.0, "byol-base_lr0.3": 95.0})

@@ -23,11 +23,11 @@ def test_table_10_shows_only_prepared_datasets() -> None:
     numbers = {key: (number.ours, number.delta) for key, number in made.numbers.items() if number.ours is not None}
     assert numbers == {("dtd", "split.train"): (1880.0, 0.0), ("pets", "split.train"): (2941.0, 1.0)}
     assert made.numbers["dtd", "split.valid"].status == "pending"
-    assert not made.stand_in
+    assert not made.is_toy
     twins = build_table(
-        read_table_layout("10", ()), None, Results(), "laptop", PreparedDatasets(counts=counts, stand_ins=True)
+        read_table_layout("10", ()), None, Results(), "laptop", PreparedDatasets(counts=counts, synthetic=True)
     )
-    assert twins.stand_in
+    assert twins.is_toy
 
 
 def test_table_10_names_the_metric_of_each_dataset() -> None:

@@ -11,5 +11,5 @@ import os
 
 gc.set_threshold(50_000)
 atexit.register(gc.freeze)
-if "STAND_IN_GPU_COUNT" in os.environ:  # see tests/support/stand_in_gpu
+if "MOCK_GPU_COUNT" in os.environ:  # see tests/support/mock_cuda
     importlib.import_module("cuda_hook")

@@ -13,7 +13,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "stand_in.h"
+#include "mock_cuda.h"
 
 #define MOST_RANKS 8
 #define MOST_BYTES (256L << 20) /* of a tensor; the file is sparse */
@@ -58,7 +58,7 @@ static void wait_for_all(Communicator *group) {
 }
 
 int ncclGetUniqueId(UniqueId *id) {
-  strcpy(id->path, "/tmp/stand-in-nccl-XXXXXX");
+  strcpy(id->path, "/tmp/mock-cuda-nccl-XXXXXX");
   int file = mkstemp(id->path);
   if (file < 0 || ftruncate(file, FILE_BYTES) < 0) return SYSTEM_ERROR;
   close(file);

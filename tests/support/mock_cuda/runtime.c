@@ -1,5 +1,5 @@
 /* Stand in for CUDA's runtime and driver, cuBLAS and NVML. The memory of a GPU is that of the host, and kernels do
- * nothing: cpu_kernels.py computes their results. The variables STAND_IN_GPU_* describe the GPUs.
+ * nothing: cpu_kernels.py computes their results. The variables MOCK_GPU_* describe the GPUs.
  */
 
 #define _GNU_SOURCE
@@ -13,7 +13,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "stand_in.h"
+#include "mock_cuda.h"
 
 #define MOST_GPUS 64
 #define HOST (-1) /* in place of a device, for page-locked memory */
@@ -48,7 +48,7 @@ static int count_devices(void) {
   int count = 0;
   const char *visible = getenv("CUDA_VISIBLE_DEVICES");
   if (visible == NULL) {
-    for (; count < read_number("STAND_IN_GPU_COUNT"); count++) physical_gpus[count] = count;
+    for (; count < read_number("MOCK_GPU_COUNT"); count++) physical_gpus[count] = count;
   } else {
     char *rest = strdupa(visible);
     char *number;
@@ -64,7 +64,7 @@ int find_physical_gpu(void) {
 }
 
 static bool is_broken(int device) {
-  const char *broken = getenv("STAND_IN_GPU_BROKEN");
+  const char *broken = getenv("MOCK_GPU_BROKEN");
   char host[256], own[300];
   gethostname(host, sizeof host);
   snprintf(own, sizeof own, "%s:%d", host, physical_gpus[device]);
@@ -92,9 +92,9 @@ int cuDevicePrimaryCtxGetState(int device, unsigned *flags, int *is_active) {
 
 int cudaGetDeviceProperties_v2(struct cudaDeviceProp *properties) {
   *properties = (struct cudaDeviceProp){
-      .totalGlobalMem = read_number("STAND_IN_GPU_BYTES"),
-      .major = read_number("STAND_IN_GPU_CAPABILITY") / 10,
-      .minor = read_number("STAND_IN_GPU_CAPABILITY") % 10,
+      .totalGlobalMem = read_number("MOCK_GPU_BYTES"),
+      .major = read_number("MOCK_GPU_CAPABILITY") / 10,
+      .minor = read_number("MOCK_GPU_CAPABILITY") % 10,
       /* from the following, torch computes only the sizes of its launches */
       .multiProcessorCount = MULTIPROCESSORS,
       .warpSize = 32,
@@ -109,14 +109,14 @@ int cudaGetDeviceProperties_v2(struct cudaDeviceProp *properties) {
       .regsPerBlock = 65536,
       .regsPerMultiprocessor = 65536,
   };
-  strcpy(properties->name, getenv("STAND_IN_GPU_NAME"));
+  strcpy(properties->name, getenv("MOCK_GPU_NAME"));
   return SUCCESS;
 }
 
 static int find_attribute(enum cudaDeviceAttr attribute) {
   switch (attribute) {
-    case cudaDevAttrComputeCapabilityMajor: return read_number("STAND_IN_GPU_CAPABILITY") / 10;
-    case cudaDevAttrComputeCapabilityMinor: return read_number("STAND_IN_GPU_CAPABILITY") % 10;
+    case cudaDevAttrComputeCapabilityMajor: return read_number("MOCK_GPU_CAPABILITY") / 10;
+    case cudaDevAttrComputeCapabilityMinor: return read_number("MOCK_GPU_CAPABILITY") % 10;
     case cudaDevAttrMultiProcessorCount: return MULTIPROCESSORS;
     case cudaDevAttrWarpSize: return 32;
     case cudaDevAttrMaxThreadsPerBlock: return 1024;
@@ -191,7 +191,7 @@ int cudaGetLastError(void) {
 }
 
 int cudaFuncGetAttributes(struct cudaFuncAttributes *attributes) {
-  int capability = read_number("STAND_IN_GPU_CAPABILITY");
+  int capability = read_number("MOCK_GPU_CAPABILITY");
   *attributes = (struct cudaFuncAttributes){
       .maxThreadsPerBlock = 1024, .numRegs = 32, .ptxVersion = capability, .binaryVersion = capability};
   return SUCCESS;
@@ -236,7 +236,7 @@ static Block **find_block(const char *address) {
 }
 
 static size_t count_free_bytes(void) {
-  size_t free_bytes = read_number("STAND_IN_GPU_BYTES");
+  size_t free_bytes = read_number("MOCK_GPU_BYTES");
   pthread_mutex_lock(&blocks_lock);
   for (Block *block = blocks; block; block = block->next) {
     if (block->device == current_device) free_bytes -= block->bytes;
@@ -285,7 +285,7 @@ int cudaFreeHost(void *address) { return cudaFree(address); }
 
 int cudaMemGetInfo(size_t *free_bytes, size_t *total_bytes) {
   *free_bytes = count_free_bytes();
-  *total_bytes = read_number("STAND_IN_GPU_BYTES");
+  *total_bytes = read_number("MOCK_GPU_BYTES");
   return SUCCESS;
 }
 
@@ -345,11 +345,11 @@ SUCCEEDS(cudaEventDestroy)
 /* ---- NVML, through which Ray and torch count the GPUs */
 
 int nvmlDeviceGetName(void *gpu, char *name) {
-  strcpy(name, getenv("STAND_IN_GPU_NAME"));
+  strcpy(name, getenv("MOCK_GPU_NAME"));
   return SUCCESS;
 }
 
-ANSWERS(nvmlDeviceGetCount_v2, int, read_number("STAND_IN_GPU_COUNT"))
+ANSWERS(nvmlDeviceGetCount_v2, int, read_number("MOCK_GPU_COUNT"))
 ANSWERS_ABOUT(nvmlDeviceGetHandleByIndex_v2, void *, physical_gpus) /* any address but NULL */
 ANSWERS_ABOUT(nvmlDeviceGetComputeRunningProcesses, int, 0)
 SUCCEEDS(nvmlInit)

@@ -7,9 +7,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support.stand_in_gpu import MODELS, describe_gpus, find_missing_requirement, install_stand_in
+from tests.support.mock_cuda import MODELS, describe_gpus, find_missing_requirement, install_mock_cuda
 
-parser = argparse.ArgumentParser(prog="python -m tests.support.stand_in_gpu", description=__doc__)
+parser = argparse.ArgumentParser(prog="python -m tests.support.mock_cuda", description=__doc__)
 parser.add_argument("--model", choices=MODELS, default="h100")
 parser.add_argument("--count", type=int, default=2)
 parser.add_argument("program")
@@ -19,6 +19,6 @@ if missing := find_missing_requirement():
     parser.error(f"the stand-in needs {missing}")
 
 with tempfile.TemporaryDirectory() as folder:
-    install_stand_in(Path(folder))
+    install_mock_cuda(Path(folder))
     variables = describe_gpus(Path(folder), options.model, options.count)
     sys.exit(subprocess.call([options.program, *options.arguments], env=os.environ | variables))

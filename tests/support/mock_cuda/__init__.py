@@ -1,4 +1,4 @@
-"""Let programs see GPUs on a machine that has none: `python -m tests.support.stand_in_gpu harness run 5b`.
+"""Let programs see GPUs on a machine that has none: `python -m tests.support.mock_cuda harness run 5b`.
 
 A library in C takes the place of NVIDIA's (runtime.c, nccl.c), and the CPU computes the results (cpu_kernels.py). The
 harness, torch and Ray are unchanged, and tensors are on `cuda:0`. This shows torch's checks of devices and dtypes, its
@@ -48,7 +48,7 @@ def find_missing_requirement() -> str | None:
     return None
 
 
-def install_stand_in(folder: Path) -> None:
+def install_mock_cuda(folder: Path) -> None:
     """Build the library, and put it into `folder` with all else that a process needs."""
     folder.mkdir(parents=True, exist_ok=True)
     options = ["-O1", "-shared", "-fPIC", "-pthread", f"-Wl,-soname,{LIBRARY}", f"-I{CUDA_HEADERS}"]
@@ -65,13 +65,13 @@ def describe_gpus(
 ) -> dict[str, str]:
     """Return the environment variables with which a process sees these GPUs through the stand-in in `folder`.
 
-    A further variable, such as STAND_IN_GPU_BROKEN=node2:1, gives one GPU of one host an ECC error.
+    A further variable, such as MOCK_GPU_BROKEN=node2:1, gives one GPU of one host an ECC error.
     """
     variables = {
-        "STAND_IN_GPU_COUNT": str(count),
-        "STAND_IN_GPU_NAME": MODELS[model].name,
-        "STAND_IN_GPU_CAPABILITY": str(MODELS[model].capability),
-        "STAND_IN_GPU_BYTES": str(MODELS[model].memory_bytes),
+        "MOCK_GPU_COUNT": str(count),
+        "MOCK_GPU_NAME": MODELS[model].name,
+        "MOCK_GPU_CAPABILITY": str(MODELS[model].capability),
+        "MOCK_GPU_BYTES": str(MODELS[model].memory_bytes),
         "LD_PRELOAD": str(folder / LIBRARY),
         "USE_PYTORCH_KERNEL_CACHE": "0",  # a real GPU would read it
     }

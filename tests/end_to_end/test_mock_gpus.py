@@ -1,4 +1,4 @@
-"""Type commands on a machine with stand-in GPUs (tests/support/stand_in_gpu), and hold the results against a CPU's."""
+"""Type commands on a machine with stand-in GPUs (tests/support/mock_cuda), and hold the results against a CPU's."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from harness.tracking.records import Record, RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.gpu import check_against_cpu, read_losses
+from tests.support.mock_cuda import MODELS, describe_gpus
 from tests.support.processes import Child
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
-from tests.support.stand_in_gpu import MODELS, describe_gpus
 from tests.support.yaml_files import edit_yaml
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.timeout(2400)]
@@ -71,9 +71,9 @@ def describe_machines(records: dict[str, Record]) -> dict[str, tuple[str, int]]:
     return {kind: (record.environment["device"], record.environment["world"]) for kind, record in records.items()}
 
 
-def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(stand_in: Path, tmp_path: Path) -> None:
+def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(mock_cuda: Path, tmp_path: Path) -> None:
     checkout = prepare_jpeg_table(tmp_path, pause_s=5.0)
-    command = checkout.command("run", *TABLE, HARNESS_DEVICES="2", **describe_gpus(stand_in))
+    command = checkout.command("run", *TABLE, HARNESS_DEVICES="2", **describe_gpus(mock_cuda))
     with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as driver:
         checkpoint, *_ = driver.until(lambda: list(checkout.home.glob("runs/*/*/checkpoints/checkpoint-*.pt")))
         os.kill(read_lease(checkpoint.parents[1]).pid, signal.SIGKILL)  # the other rank waits in a collective
@@ -91,32 +91,32 @@ def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(stand_in: Path, tmp_path
 
 
 @pytest.mark.soak
-def test_the_doctor_checks_gpus_loader_and_nccl(stand_in: Path, tmp_path: Path) -> None:
+def test_the_doctor_checks_gpus_loader_and_nccl(mock_cuda: Path, tmp_path: Path) -> None:
     checkout = prepare_jpeg_table(tmp_path)
-    findings = json.loads(succeed(checkout, "doctor", *TABLE, "--json", **describe_gpus(stand_in)))
+    findings = json.loads(succeed(checkout, "doctor", *TABLE, "--json", **describe_gpus(mock_cuda)))
     states = {finding["check"]: finding["state"] for finding in findings}
     assert (states["gpus"], states["network"]) == ("ok", "ok")
     assert "loader" in states
 
 
 @pytest.mark.soak
-def test_a_smoke_test_in_bfloat16(stand_in: Path, tmp_path: Path) -> None:
+def test_a_smoke_test_in_bfloat16(mock_cuda: Path, tmp_path: Path) -> None:
     checkout = make_bfloat16_checkout(tmp_path)
-    succeed(checkout, "smoke-test", *TABLE, **describe_gpus(stand_in, count=1))
+    succeed(checkout, "smoke-test", *TABLE, **describe_gpus(mock_cuda, count=1))
     found = read_records(checkout.home / "smoke-test")
     assert describe_machines(found) == {"pretrain": (MODELS["h100"].name, 1), "linear": (MODELS["h100"].name, 1)}
     assert {(record.state, record.spec["precision"]) for record in found.values()} == {("done", "bfloat16")}
 
 
 @pytest.mark.soak
-def test_a_custom_method_with_a_timm_backbone_compiled_in_float16(stand_in: Path, tmp_path: Path) -> None:
+def test_a_custom_method_with_a_timm_backbone_compiled_in_float16(mock_cuda: Path, tmp_path: Path) -> None:
     """Check the advice for a T4, which has no bfloat16; the CPU's run is not compiled."""
     checkout = make_bfloat16_checkout(tmp_path)
     write_timm_folder(checkout.elsewhere / "model", "vit")
     sweep = ["sweep", "byol_r50_300ep", "--method", str(EXAMPLE_METHODS["moco"]), "--evaluate", "knn_imagenet"]
     sweep += ["--set", "model.weights=model", "--name", "mine"]
     sweep += ["--set", "schedule.batch_size=256", "--set", "schedule.bn_batch_size=256"]
-    t4 = describe_gpus(stand_in, "t4", count=1)
+    t4 = describe_gpus(mock_cuda, "t4", count=1)
     refused = checkout.harness("run", *TABLE, "--debug", **t4)
     assert refused.returncode == 2
     assert "HARNESS_PRECISION=float16" in refused.stderr
