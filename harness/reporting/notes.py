@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.config.cells import is_before_training
-from harness.core.text import escape_controls
+from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber
@@ -38,7 +38,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
     """
     sections = {
         "How our numbers were made": [
-            *_describe_origin(table),
+            *_describe_setup(table),
             *_describe_replaced_settings(table),
             *_describe_equal_cells(table),
             *_describe_encoders(table),
@@ -54,6 +54,29 @@ def note_sections(table: Table) -> dict[str, list[str]]:
     return {heading: sentences for heading, sentences in sections.items() if sentences}
 
 
+def describe_origin(*tables: Table) -> str:
+    """Return one line on where the numbers in these tables come from, or "" if they come from HARNESS_HOME.
+
+    For an exported file, the line names the commits that computed the runs, their versions if the file records them,
+    and whether the code has changed since.
+    """
+    origin = tables[0].origin if tables else ""
+    commits = {_name_commit(*pair) for table in tables for pair in table.exported_commits.items()}
+    if not (origin and commits):
+        return origin
+    changed = "; the code has changed since" if any(table.changed_code for table in tables) else ""
+    return escape_controls(f"{origin} They were produced by {join_words(sorted(commits))}{changed}.")
+
+
+def _name_commit(commit: str, version: str) -> str:
+    if commit in ("", "unknown"):
+        return "an unknown commit"
+    name = f"commit {commit[:7]}"
+    if commit.endswith("+changes"):
+        name += " with uncommitted changes"
+    return f"version {version} ({name})" if version else name
+
+
 def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     """Return what the table does not show although it may change a conclusion, of some cells or by default of all.
 
@@ -63,7 +86,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     numbers = [number for number in shown if number.collapsed + number.diverged < number.seeds_known]
     name_cells = table.layout.short_names
     names_by_problem = {}
-    if table.origin:  # for the runs in HARNESS_HOME, the command has said so already, with the remedy
+    if table.origin and not table.exported_commits:  # MLflow; for HARNESS_HOME, the command has already warned
         changed = [number.cell for number in shown if number.cell in table.changed_code]
         names_by_problem["Computed by code that has changed since"] = name_cells(changed)
     names_by_problem[UNMEASURED] = name_cells([number.cell for number in shown if number.status == "unmeasured"])
@@ -120,11 +143,11 @@ def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
     return names
 
 
-def _describe_origin(table: Table) -> Iterator[str]:
+def _describe_setup(table: Table) -> Iterator[str]:
     layout = table.layout
     yield f"Profile {table.profile_text}."
     if table.origin:
-        yield table.origin
+        yield describe_origin(table)
     if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
         yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
     if layout.table == IMAGE_COUNT_TABLE:

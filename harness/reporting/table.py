@@ -52,6 +52,7 @@ from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.results import Results
+from harness.tracking.results_file import ResultsFile
 
 MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
 FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and more
@@ -77,6 +78,7 @@ class Table:
         caveats: those of the runs of each cell.
         changed_code: for each cell, the seeds that were computed by code that has changed since.
         origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
+        exported_commits: for an exported file, the commits that computed the runs, with their versions if known.
         tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
         in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
         differences, shows_differences: each number minus that of the baseline, and whether they have columns.
@@ -102,6 +104,7 @@ class Table:
     caveats: Mapping[str, list[str]] = field(default_factory=dict)
     changed_code: Mapping[str, list[int]] = field(default_factory=dict)
     origin: str = ""
+    exported_commits: Mapping[str, str] = field(default_factory=dict)
     tuned_on: tuple[str, ...] | None = None
     in_float16: bool = False
     differences: Mapping[Place, Difference] = field(default_factory=dict)
@@ -272,6 +275,8 @@ def build_table(
 
     If a table has no runs, `expansion` is None, and `profile` is the profile for which the table is printed.
     """
+    if layout.table == IMAGE_COUNT_TABLE:
+        layout = replace(layout, legend=(*layout.legend, *prepared.legend))
     if expansion is None:
         return Table(layout, profile, _place_numbers(layout, {}, profile, prepared))
 
@@ -428,11 +433,14 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     caveats = defaultdict[str, list[str]](list)
     changed_code = defaultdict[str, list[int]](list)
     changed_files: list[str] = []
+    commits: dict[str, str] = {}
     packages = defaultdict[str, list[str]](list)
     for replicate in expansion.replicates:
         changed: list[str] = []
         for record in results.finished(replicate.keys):
             changed += find_changed_files(record, replicate.specs, results.runs)
+            if isinstance(results, ResultsFile):
+                commits |= {code.commit: results.versions.get(code.commit, "") for code in record.code_versions}
             if record.key in (replicate.encoder_key, replicate.evaluation_key):
                 caveats[replicate.cell] += record.caveats
             if record.state == "done":
@@ -449,7 +457,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
         *_describe_mixed_versions(layout, packages),
         *describe_conversions(expansion),
     ]
-    if changed_code:
+    if changed_code and not commits:  # for an exported file, `describe_origin` reports the change
         cells = [f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items()]
         notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {'; '.join(cells)}.")
     legend = (
@@ -461,7 +469,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     if expansion.note:
         legend += (expansion.note,)
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
-    return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code))
+    return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code), exported_commits=commits)
 
 
 def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[str]]) -> Iterator[str]:

@@ -19,7 +19,7 @@ from harness.reporting.findings import Judgement, judge_findings, render_finding
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.markdown import render_markdown
-from harness.reporting.notes import compare_collapses, list_warnings
+from harness.reporting.notes import compare_collapses, describe_origin, list_warnings
 from harness.reporting.page import Page, write_page
 from harness.reporting.requested import list_requested_cells
 from harness.reporting.statistics import CellNumber
@@ -119,6 +119,13 @@ def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTab
     return shown
 
 
+def _start_report(selection: Selection, tables: Mapping[str, Table], judged: Mapping[str, Table]) -> Report:
+    """Return a report without files. If the results come from an exported file, its first line states their origin."""
+    exported = [table for table in (*tables.values(), *judged.values()) if table.exported_commits]
+    origin = describe_origin(*exported)
+    return Report({name: tables[name] for name in selection.tables}, lines=[origin] if origin else [])
+
+
 def write_report(
     selection: Selection,
     tables: dict[str, Table],
@@ -135,7 +142,7 @@ def write_report(
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
-    report = Report({name: tables[name] for name in selection.tables})
+    report = _start_report(selection, tables, judged)
     expansions = _shown_runs(selection, results)
     # the tables come first, so that they do not depend on the drawing of a figure
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
@@ -288,7 +295,7 @@ def write_paper(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
         )
-    report = Report({name: tables[name] for name in selection.tables})
+    report = _start_report(selection, tables, judged)
     shown = []
     unfinished = []
     for name, table in report.tables.items():
@@ -315,7 +322,7 @@ def write_paper(
     check_tables_writable(folder)
     content = paper.Paper(
         profile=profile,
-        origin=next(iter(tables.values())).origin,
+        origin=describe_origin(*tables.values(), *judged.values()),
         judgements=judgements,
         tables=shown,
         figures=[drawing for drawing in drawings if drawing],

@@ -10,9 +10,11 @@ import gzip
 import hashlib
 import json
 import math
+import re
+import subprocess
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -20,13 +22,14 @@ from typing import Any, BinaryIO
 from harness.core.errors import ConfigError
 from harness.core.files import write_durably
 from harness.core.from_dict import StructureError
-from harness.core.paths import display_path
+from harness.core.paths import PACKAGE_FOLDER, display_path
+from harness.core.version import VERSION
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricPoint, Record, parse_record
 from harness.tracking.results import Results
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
-_HEADER_FIELDS = {"form": int, "commit": str, "definitions": dict, "runs": dict}
+_HEADER_FIELDS = {"form": int, "commit": str, "versions": dict, "definitions": dict, "runs": dict}
 _GZIP_MAGIC = b"\x1f\x8b"
 _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSON does not have
 
@@ -40,6 +43,7 @@ class ResultsFile(Results):
         self._records: dict[str, Record] = {}
         raw = _read_checked(path)
         self.commit: str = raw["commit"]
+        self.versions: dict[str, str] = raw["versions"]  # the harness version at each commit, or "" if unknown
         self._runs: dict[str, dict[str, Any]] = raw["runs"]
         self._definitions: dict[str, dict[str, str]] = raw["definitions"]
 
@@ -98,8 +102,11 @@ def write_results_file(
 
     Return how many runs were written.
     """
-    runs = {record.key: _export_run(record, results) for record in results.list_records(sorted(set(keys)))}
-    head = {"form": FORMAT_VERSION, "commit": commit}
+    records = list(results.list_records(sorted(set(keys))))
+    runs = {record.key: _export_run(record, results) for record in records}
+    commits = {code.commit for record in records for code in record.code_versions}
+    versions = {one: _find_version(one, commit) for one in commits}
+    head = {"form": FORMAT_VERSION, "commit": commit, "versions": versions}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
     def write(file: BinaryIO) -> None:
@@ -116,6 +123,20 @@ def write_results_file(
 
     write_durably(path, write)
     return len(runs)
+
+
+def _find_version(commit: str, current_commit: str) -> str:
+    """Return the harness version at a commit, or "" if it is unknown. A run records only its commit."""
+    if not re.fullmatch(r"[0-9a-f]{40}", commit):  # "unknown", or with uncommitted changes
+        return ""
+    if commit == current_commit:
+        return VERSION
+    with suppress(OSError):
+        command = ["git", "show", f"{commit}:./core/version.py"]
+        shown = subprocess.run(command, cwd=PACKAGE_FOLDER, capture_output=True, text=True, check=False)
+        if found := re.search(r'VERSION = "(.+)"', shown.stdout):
+            return found[1]
+    return ""
 
 
 def _export_definition(name: str, text: str) -> dict[str, str]:
@@ -194,6 +215,7 @@ def _read_checked(path: Path) -> dict[str, Any]:
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
             " use the version that wrote it"
         )
+    raw.setdefault("versions", {})  # not written before version 0.5
     for name, kind in _HEADER_FIELDS.items():
         if not isinstance(raw.get(name), kind):
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")

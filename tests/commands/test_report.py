@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,9 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import UserError
+from harness.core.version import VERSION
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.notes import describe_origin, list_warnings
 from harness.reporting.paper import DEBIAN_PACKAGE, compile_pdf
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
@@ -31,7 +34,7 @@ from tests.support.reproduction import Reproduction
 from tests.support.sweeps import declare, finish
 
 
-def test_a_read_only_home_without_an_mlflow_database(
+def test_report_from_read_only_results_without_an_mlflow_database(
     checkout: Checkout, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a report from a read-only HARNESS_HOME without an MLflow database reads the runs' own files instead.
@@ -74,7 +77,7 @@ def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write: Callable[..
 @pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 @pytest.mark.parametrize(("profile", "has_results"), [("laptop", True), ("imagenet", False)])
-def test_a_results_file_of_another_profile_is_not_reported_in_silence(
+def test_a_results_file_of_another_profile_is_not_reported_silently(
     profile: str, has_results: bool, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["report", "5b", "--profile", profile, "--from", str(RECORDED)]) == 0
@@ -82,7 +85,7 @@ def test_a_results_file_of_another_profile_is_not_reported_in_silence(
 
 
 @pytest.mark.usefixtures("without_mlflow")
-def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
+def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_file(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy_declarations(tmp_path)
@@ -97,15 +100,31 @@ def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
         keys |= set(replicate.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
-    assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
     built = tmp_path / "tables" / "built"
-    for folder in ("laptop", "laptop-from-results"):
-        lines = (built / folder / "table5b.notes.md").read_text().splitlines()
-        (note,) = (line for line in lines if UNKNOWN_FILES in line)
-        assert "byol" in note
-        assert "simclr" not in note
+    lines = (built / "laptop" / "table5b.notes.md").read_text().splitlines()
+    (note,) = (line for line in lines if UNKNOWN_FILES in line)
+    assert "byol" in note
+    assert "simclr" not in note
+
+    report = Study("5b", seeds=1, source=tmp_path / "results.json").report()
+    table = report.tables["5b"]
+    origin = describe_origin(table)
     notes = (built / "laptop-from-results" / "table5b.notes.md").read_text()
-    assert mentions(notes, "results.json", "c0ffee")
+    assert notes.count(origin) == report.lines.count(origin) == 1
+    assert origin != describe_origin(replace(table, changed_code={}))
+    assert UNKNOWN_FILES not in notes
+    assert not list_warnings(table)
+
+
+@pytest.mark.usefixtures("installation")
+@pytest.mark.parametrize(("commit", "is_known"), [("a" * 40, True), ("b" * 40, False), ("a" * 40 + "+changes", False)])
+def test_the_origin_names_the_commit_of_the_runs_and_only_a_known_version(commit: str, is_known: bool) -> None:
+    results = GeneratedResults([expand_table("5b", "laptop", seeds=1, cell="byol")])
+    results.records = {key: replace(record, commit=commit) for key, record in results.records.items()}
+    write_results_file(Path("results.json"), results, results.records, "a" * 40)
+    origin = describe_origin(Study("5b", source="results.json").report().tables["5b"])
+    assert mentions(origin, "results.json", commit[:7])
+    assert (VERSION in origin) == is_known
 
 
 @pytest.mark.slow
@@ -213,7 +232,7 @@ def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
 
 
 def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that an empty home gives one sentence, and no report of empty tables."""
+    """Check that an empty results directory gives a one-line error, and no report of empty tables."""
     assert main(["report", "--pdf", "5b", "--profile", "laptop"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, "harness run 5b --profile laptop")

@@ -136,8 +136,8 @@ def test_collapses_are_those_of_our_runs_and_of_the_published_numbers(table: Bui
     assert not compare_collapses(table(results={}))
 
 
-def test_changed_code_is_a_warning_for_results_from_elsewhere(table: Build) -> None:
-    made = replace(table(), changed_code={"pred_ema_beta1": [0]}, origin="From a file.")
+def test_changed_code_is_a_warning_for_results_from_mlflow(table: Build) -> None:
+    made = replace(table(), changed_code={"pred_ema_beta1": [0]}, origin="From MLflow.")
     (warning,) = list_warnings(made)
     assert named_cells(made, warning) == {"pred_ema_beta1"}
     assert not list_warnings(made, of_cells=["byol"])
