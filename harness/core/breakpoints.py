@@ -23,6 +23,6 @@ def refuse_breakpoints() -> Iterator[None]:
 def _refuse_breakpoint(*_arguments: object, **_options: object) -> None:
     caller = traceback.extract_stack(limit=2)[0]
     raise CustomCodeError(
-        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
+        f"{caller.filename}: line {caller.lineno} has a breakpoint, but Ray workers have no terminal",
         "add --debug to run without Ray, or remove the breakpoint",
     )

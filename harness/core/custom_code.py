@@ -75,7 +75,9 @@ def _unpack_modules(code: bytes) -> dict[str, str]:
 
 def _read_module(file: Path) -> str:
     if file.suffix != ".py":
-        raise ConfigError(f"{file} is compiled, so runs cannot copy it", "install its package without --editable")
+        raise ConfigError(
+            f"{file} is a compiled module, so it cannot be copied into a run", "install its package without --editable"
+        )
     try:
         return decode_source(read_file(file))
     except (OSError, SyntaxError, ValueError) as error:
@@ -238,8 +240,8 @@ def refuse_uncopied_imports(path: Path) -> Iterator[None]:
 
 def _uncopied_error(path: Path, name: str) -> CustomCodeError:
     return CustomCodeError(
-        f"{path} uses source of {name} that was not copied with it, so a change there would go unnoticed",
-        f"install {name} without --editable, or reach it by import statements alone and name your own file again",
+        f"{path} uses code from {name} that was not copied into the run, so changes to it would go unnoticed",
+        f"install {name} without --editable, or load it only with import statements and pass your original file again",
     )
 
 

@@ -99,7 +99,7 @@ def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
         check = "check with `nvidia-smi` that the GPU works and is free"
         return f"{check}; a V100 needs {CUDA_12_COMMAND}" if has_cuda_12_build else check
     if installed >= OLDEST_DRIVER["12"] and has_cuda_12_build:
-        return f"run {CUDA_12_COMMAND}, which installs a torch for this driver, or {update}"
+        return f"run {CUDA_12_COMMAND}, which installs a torch build for this driver, or {update}"
     return update
 
 
@@ -116,7 +116,7 @@ def compiler_warning(device: torch.device) -> str | None:
     missing = _find_missing_compiler()
     if missing is None:
         return None
-    return f"not compiled, and slower: {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
+    return f"not compiled (slower): {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
 
 
 def _find_missing_compiler() -> str | None:

@@ -60,7 +60,7 @@ class DriverShutdown:
 
         def request_end() -> None:
             stop_runs()
-            say(f"stopping: runs save their progress, within {GRACE_SECONDS:g} s; a second signal stops at once")
+            say(f"stopping: saving progress (up to {GRACE_SECONDS:g} s); a second signal stops immediately")
 
         self._request_end = request_end
         self._listen()  # Ray has replaced the handler of SIGTERM when it started

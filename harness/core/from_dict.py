@@ -188,7 +188,7 @@ def _convert_union(options: tuple[Any, ...], bounded: bool, data: object, key: s
         except StructureError:
             continue
     names = [getattr(option, "__name__", str(option)) for option in rest]
-    raise StructureError(key, f"{_describe_value(data)} is none of {', '.join(names)}")
+    raise StructureError(key, f"{_describe_value(data)} is not one of {', '.join(names)}")
 
 
 def _convert_literal(options: tuple[Any, ...], data: object, key: str) -> object:

@@ -1,10 +1,12 @@
-"""Find the folders from which the project is read and to which it writes, and trust none that came with a download.
+"""Locate the checkout and the results directory, and refuse downloaded ones until the user trusts them.
 
-The *home* is the results folder: HARNESS_HOME, or else .harness in the checkout. Like a checkout, it may hold code.
+The results directory (`home` in the code) is HARNESS_HOME, or else .harness in the checkout. Like a checkout, it may
+hold code.
 
 An archive can bring any file with any content, and its files belong to whoever unpacks it. But it cannot choose a
-file's inode or its time of change (ctime). A trusted folder's home therefore has an empty file, and a second one that
-states these two numbers of the first. A copy loses the trust, and nothing is kept in the user's own home directory.
+file's inode or its time of change (ctime). A trusted results directory therefore has an empty file, and a second file
+that records the first file's inode and ctime. A copy is no longer trusted, and nothing is stored in the user's home
+directory.
 
 `python -c` and `python -m` look for modules in the working folder first, and multiprocessing, torch, Ray and MLflow all
 start Python in this way. In a downloaded folder, they would execute a file such as multiprocessing.py, so the working
@@ -27,11 +29,11 @@ from harness.core.files import write_durably
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
 HOME_NAME = ".harness"
-STAMP_FILE = ".trusted"  # in a home; it is empty
+STAMP_FILE = ".trusted"  # an empty file in the results directory
 PROOF_FILE = ".trusted-proof"  # beside it; it states the inode and the ctime of the stamp
 SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
 LIBRARY_PATH_VARIABLE = "LD_LIBRARY_PATH"
-# within `postpone_home`, the folders that had no home when it was first looked for
+# within `postpone_home`: the folders that had no results directory at the first lookup
 _WITHOUT_HOME: ContextVar[set[Path] | None] = ContextVar("without_home", default=None)
 _DEFINITIONS: list[Path] = []  # the folders of `use_definitions`
 
@@ -72,9 +74,9 @@ def output_root() -> Path:
 
 
 def default_home() -> Path:
-    """Return the home of a user who has named none; raise ConfigError if it may be somebody else's.
+    """Return the default results directory; raise ConfigError if it may be somebody else's.
 
-    Outside the user's own checkout, a missing home is created at once, because only now it is known to hold nothing.
+    Outside the user's own checkout, a missing directory is created immediately, while it is known to be empty.
     """
     root = output_root()
     home = root / HOME_NAME
@@ -91,7 +93,7 @@ def default_home() -> Path:
 
 @contextmanager
 def postpone_home() -> Iterator[None]:
-    """Let a command that only looks create no home; one that it needs after all, as for an import, is trusted then."""
+    """Keep a read-only command from creating a results directory; if it does need one, trust it at that point."""
     postponed: set[Path] = set()
     token = _WITHOUT_HOME.set(postponed)
     try:
@@ -112,7 +114,7 @@ def nearest_existing_path(path: Path) -> Path:
 
 
 def display_path(path: Path) -> str:
-    """Return a path as a person would type it: relative if it lies below the working directory."""
+    """Return a path for display: relative if it lies below the working directory."""
     return _relative_path(path, os.getcwd())
 
 
@@ -125,8 +127,8 @@ def _current_checkout() -> Path | None:
     """Return the checkout in use, if any; raise ConfigError if it may be somebody else's, as tables can name code."""
     root = _find_checkout()
     if root is not None and not _is_own_checkout(root):
-        if not is_owned(root / "experiments"):  # in a folder like /tmp, anybody can put it beside a trusted home
-            problem = f"{root / 'experiments'} can name code, and belongs to another user"
+        if not is_owned(root / "experiments"):  # in /tmp, anybody could put it next to trusted results
+            problem = f"{root / 'experiments'} can run code and belongs to another user"
             raise ConfigError(problem, "set HARNESS_ROOT to a checkout that you trust")
         _require_trust(root, root, "HARNESS_ROOT")
     return root
@@ -155,10 +157,10 @@ def _is_checkout(folder: Path) -> bool:
 
 
 def trust_output_root() -> Path:
-    """Accept the checkout and the home that commands find from the working directory, and return their folder."""
+    """Trust the checkout and results directory found from the working directory, and return their folder."""
     root = _find_checkout() or Path.cwd().resolve()
     home = root / HOME_NAME
-    remedy = "name it with HARNESS_HOME, and a checkout with HARNESS_ROOT"
+    remedy = "to use it anyway, set HARNESS_HOME to it (and HARNESS_ROOT to the checkout)"
     try:
         if home.exists() and not is_owned(home):
             raise ConfigError(f"{home} belongs to another user", remedy)
@@ -169,7 +171,7 @@ def trust_output_root() -> Path:
 
 
 def record_trust(folder: Path) -> None:
-    """Create the folder's home if necessary, and leave the proof in it; several processes may do so at once."""
+    """Create the results directory if needed, and write its trust stamp; safe to call from several processes."""
     home = folder / HOME_NAME
     home.mkdir(exist_ok=True)
     with suppress(FileExistsError):
@@ -183,7 +185,7 @@ def is_owned(path: Path) -> bool:
 
 
 def _require_trust(root: Path, used: Path, variable: str) -> None:
-    """Raise ConfigError unless `root` is trusted or has nothing to distrust; `used` is its checkout or its home."""
+    """Raise ConfigError unless `root` is trusted or still unused; `used` is its checkout or results directory."""
     choose = f"set {variable} to the folder that you want"
     try:
         is_new = not _is_checkout(root) and _has_unused_home(root)  # asked first: another command may be filling it
@@ -192,8 +194,8 @@ def _require_trust(root: Path, used: Path, variable: str) -> None:
     except OSError as error:
         raise ConfigError(f"{root / HOME_NAME} cannot be read ({error.strerror})", f"try again, or {choose}") from None
     if not is_new:
-        remedy = f"if you trust it, run `harness config trust` once, or else {choose}"
-        raise ConfigError(f"{used} can contain code, and is not known to be yours", remedy)
+        remedy = f"if you trust it, run `harness config trust` once, or {choose}"
+        raise ConfigError(f"{used} can contain code and is not marked as trusted", remedy)
     with suppress(OSError):  # a plan must also work in a folder that the user may only read
         record_trust(root)
 
@@ -222,7 +224,7 @@ def _is_trusted(folder: Path) -> bool:
 
 
 def _has_unused_home(folder: Path) -> bool:
-    """Return whether the folder has no home, or one of this user with at most the files of `record_trust`."""
+    """Return whether the results directory is missing, or is this user's and holds at most the trust stamp."""
     home = folder / HOME_NAME
     if not os.path.lexists(home):
         return True
@@ -232,7 +234,7 @@ def _has_unused_home(folder: Path) -> bool:
 
 def _describe_stamp(folder: Path) -> bytes:
     stamp = (folder / HOME_NAME / STAMP_FILE).lstat()
-    # without the folder's own inode, a link to a trusted home would make any checkout trusted
+    # without the folder's own inode, a link to a trusted results directory would make any checkout trusted
     return f"{folder.stat().st_ino} {stamp.st_ino} {stamp.st_ctime_ns}\n".encode()
 
 

@@ -1,7 +1,7 @@
 """Read a pickle from an untrusted source as data, without importing the classes and functions that it names.
 
-Each name that a pickle may use is mapped to a stand-in: a class or function of ours that only keeps what it is given.
-numpy's own are never among them, because they can be made to build an array of objects from raw pointers.
+Each name that a pickle may use is mapped to a substitute: a class or function of ours that only keeps what it is given.
+numpy's functions are never used, because they can be made to build an array of objects from raw pointers.
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ class RestrictedUnpickler(pickle.Unpickler):
         try:
             return super().load()
         except _DAMAGE as error:
-            raise PickleError(f"is cut off or not a pickle ({first_line(error)})") from None
+            raise PickleError(f"is truncated or not a pickle ({first_line(error)})") from None
 
 
 def read_pickle(path: Path, substitutes: Mapping[str, Any]) -> Any:
-    """Return the content of a pickle; raise PickleError if it is damaged, or uses a name that has no stand-in."""
+    """Return the content of a pickle; raise PickleError if it is damaged, or uses a name that has no substitute."""
     with path.open("rb") as file:
         return RestrictedUnpickler(file, substitutes).load()
 
@@ -97,7 +97,7 @@ class _Dtype:
 
 
 def _encode_latin1(text: str, _encoding: str) -> bytes:
-    """Stand in for _codecs.encode, by which protocol 2 stores bytes, always as Latin-1."""
+    """Substitute for _codecs.encode, by which protocol 2 stores bytes, always as Latin-1."""
     return text.encode("latin1")
 
 

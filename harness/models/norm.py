@@ -1,6 +1,6 @@
 """Normalisation layers: group norm, and batch norm with statistics for each view, which is also a SyncBatchNorm.
 
-The running statistics of batch norm change once per update, when `update_running_stats` is called. torch's batch norm
+The running statistics of batch norm change once per step, when `update_running_stats` is called. torch's batch norm
 knows nothing of views or of other processes, and changes them in every forward pass. `adopt_batch_norms` therefore
 replaces it in a foreign network that is trained here, and keeps the names of all tensors. A network that leaves the
 harness gets torch's batch norms, because other code finds them by their class.
@@ -57,7 +57,7 @@ class BatchNorm(nn.Module):
     `momentum`. In training, the statistics are computed over the batch or, if `group` is set, over the batches of all
     processes in the group. If a batch contains several `views`, one after the other, each view has its own statistics.
     The forward pass does not change the running statistics. `update_running_stats` updates the running statistics once
-    per update, with the mean of all batch statistics since its last call.
+    per step, with the mean of all batch statistics since its last call.
     """
 
     bias: nn.Parameter | None
@@ -191,7 +191,7 @@ def copy_network(network: N) -> N:
 def update_running_stats(modules: Sequence[nn.Module], across: dist.ProcessGroup | None = None) -> None:
     """Update the running statistics of every BatchNorm with the mean of its batch statistics since the last call.
 
-    Call this function once per update. To average over processes that do not share statistics, pass a process group
+    Call this function once per step. To average over processes that do not share statistics, pass a process group
     that contains all processes as `across`. To save the search through a network, pass its layers as `modules`.
     """
     layers = []
@@ -241,7 +241,7 @@ def set_process_group(module: nn.Module, group: dist.ProcessGroup | None) -> Non
 class AdoptedBatchNorm(BatchNorm):
     """Our batch norm with the tensors and the epsilon of a foreign one, followed by the activation that it may have.
 
-    The momentum is ours, because it belongs to the protocol of a training and not to the network.
+    The momentum is ours, because it belongs to the training protocol and not to the network.
     """
 
     def __init__(self, foreign: _BatchNorm) -> None:
@@ -297,7 +297,7 @@ def _find_obstacle(layer: _BatchNorm) -> str | None:
     forward = type(layer).forward
     is_from_timm = forward.__module__.startswith("timm.") and forward.__qualname__ in _TIMM_FORWARDS
     if forward not in _PLAIN_FORWARDS and not is_from_timm:
-        return "has a forward method of its own"
+        return "has a custom forward method"
     if layer.running_mean is None:
         return "keeps no running statistics"
     return None

@@ -44,7 +44,7 @@ class CustomTransform:
         if not callable(self._transform):
             returned = type(self._transform).__name__
             remedy = "return one transform, such as `lambda image: [first(image), second(image)]`"
-            raise CustomCodeError(f"{path}: {BUILDER_NAME} returns {returned}, which cannot be called", remedy)
+            raise CustomCodeError(f"{path}: {BUILDER_NAME} returns {returned}, which is not callable", remedy)
 
     def make_views(self, image: Image.Image, epoch: int, index: int) -> list[Tensor]:
         """Return the views (3, size, size) of the image with this index in the dataset, as the file normalises them."""
@@ -79,9 +79,9 @@ class CustomTransform:
         widths = [view.shape[-1] for view in views]
         crops = [(size, len(list(group))) for size, group in groupby(widths)]
         if not crops or crops[0][1] < 2:
-            raise CustomCodeError(problem, "begin the list with two views of one size, or return a single tensor")
+            raise CustomCodeError(problem, "start the list with two views of the same size, or return a single tensor")
         sizes, counts = zip(*crops, strict=True)
-        raise CustomCodeError(problem, f"write CROP_SIZES = {sizes} and CROP_COUNTS = {counts} into the file")
+        raise CustomCodeError(problem, f"define CROP_SIZES = {sizes} and CROP_COUNTS = {counts} in the file")
 
     def _check_sizes(self, views: list[Tensor]) -> None:
         for number, (view, size) in enumerate(zip(views, self._sizes, strict=True), start=1):
@@ -89,7 +89,7 @@ class CustomTransform:
             if (height, width) == (size, size):
                 continue
             problem = f"{self.path}: view {number} has {height} x {width} pixels, but this run needs {size} x {size}"
-            remedy = f"crop or resize to the size that {BUILDER_NAME} gets"
+            remedy = f"crop or resize to the size passed to {BUILDER_NAME}"
             if number == 1 and height == width:
                 remedy += f", or add `--set image_size={height}`"
             raise CustomCodeError(problem, remedy)

@@ -180,7 +180,7 @@ class FfcvReader:
     def share(self) -> FfcvReader:
         """Return a reader with the same file and workers, whose `close` stops only its own iterators.
 
-        A pretraining goes on reading after a measurement on the same file has ended.
+        A pretraining run continues reading after a measurement on the same file has ended.
         """
         reader = copy.copy(self)
         reader._threads = weakref.WeakSet()
@@ -254,7 +254,7 @@ class PrefetchThread(EpochIterator):
         try:
             item = self.output_queue.get(timeout=BATCH_TIMEOUT_S)
         except queue.Empty:
-            raise DataError(f"{self.loader.fname}: no batch came within {BATCH_TIMEOUT_S:.0f} seconds") from None
+            raise DataError(f"{self.loader.fname}: no batch arrived within {BATCH_TIMEOUT_S:.0f} seconds") from None
         if isinstance(item, DataError):
             raise item
         if isinstance(item, BaseException):

@@ -63,7 +63,9 @@ class Loader:
         self, beton: Path, batch: int, size: CropSize, threads: int = 1, device: torch.device | None = None
     ) -> None:
         if batch < 1 or threads < 1 or np.min(size) < 1:
-            raise ValueError(f"a loader needs a positive batch, size and threads, got {batch}, {size} and {threads}")
+            raise ValueError(
+                f"a loader needs a positive batch size, image size and thread count, got {batch}, {size} and {threads}"
+            )
         self._batch, self._size = batch, size
         self._device = device or torch.device("cpu")
         self._beton = open_beton(beton)
@@ -77,7 +79,9 @@ class Loader:
         """
         order = np.asarray(order, dtype=np.int64)
         if order.size and not 0 <= order.min() <= order.max() < len(self._beton):
-            raise DataError(f"{self._beton.path} holds {len(self._beton)} images, but the order contains other numbers")
+            raise DataError(
+                f"{self._beton.path} holds {len(self._beton)} images, but the sampler requested an index out of range"
+            )
         return self._batches(order, draw_params)
 
     def close(self) -> None:

@@ -1,6 +1,6 @@
 """Define the order of the training images: a long sequence of shuffled epochs, which is cut into batches.
 
-A batch may contain the last images of one epoch and the first images of the next. The number of updates is therefore
+A batch may contain the last images of one epoch and the first images of the next. The number of steps is therefore
 epochs * images // batch, as in DeepMind's released code. The image at position p of the sequence belongs to epoch p //
 images, and the order within an epoch depends only on the seed and the epoch. Every process can therefore compute which
 image is at any position, and runs that are distributed or resumed use the same order.
@@ -18,7 +18,7 @@ _CACHED_EPOCHS = 2  # number of epochs whose order is cached; a batch usually co
 
 
 class ShuffledEpochs:
-    """The order in which a training uses the images of a split."""
+    """The order in which a training run uses the images of a split."""
 
     def __init__(self, images: int, seed: int) -> None:
         if images < 1:

@@ -112,7 +112,7 @@ class ImageConverter:
                 raise
             if not self.skip_broken:
                 named = f"{self._name}: image {self.source.names[number]} (number {number}): {error}"
-                raise DataError(f"{named}; fetch it again, or leave such images out with --skip-broken") from error
+                raise DataError(f"{named}; download it again, or skip such images with --skip-broken") from error
             return Sample(b"", b"", label, number, 0, 0), None, str(error)
         return Sample(encoded.data, target, label, number, encoded.height, encoded.width), encoded, ""
 
@@ -135,7 +135,7 @@ class ImageConverter:
         if self.facts.store == "raw" and shape != first:
             raise DataError(
                 f"{self._name}: image {self.source.names[number]} has {shape[0]} x {shape[1]} pixels, others have "
-                f"{first[0]} x {first[1]}; raw images must have one size"
+                f"{first[0]} x {first[1]}; raw images must all have the same size"
             )
         if encoded.converted:
             self.stats.converted[encoded.converted] += 1

@@ -90,7 +90,9 @@ def read_custom_images(
         raise DataError(f"the file name {strange[0]!r} contains characters that cannot be printed", "rename this file")
     say(f"reading {len(listing.names)} images")
     if next(_decode_readable(listing, ImageSurvey()), None) is None:
-        raise DataError(f"{_describe_input(images)} contains no readable image", "name images such as .jpg or .png")
+        raise DataError(
+            f"{_describe_input(images)} contains no readable image", "pass image files such as .jpg or .png"
+        )
     digests, pixels = [], []
     survey = ImageSurvey()
     for found in parallel_map(partial(_inspect_image, listing), range(len(listing.names))):
@@ -170,7 +172,7 @@ def _list_without_labels(names: list[str], splits: list[str], image: Callable[[i
     held_out = _find_held_out(splits)
     if held_out:
         example = names[min(held_out)]
-        say(f"left out: {len(held_out)} validation or test images, such as {example}; only train is for pretraining")
+        say(f"left out: {len(held_out)} validation or test images, such as {example}; pretraining uses only train")
     kept = [number for number in range(len(names)) if number not in held_out]
     return _ImageListing(
         [names[number] for number in kept],
@@ -244,11 +246,11 @@ def _list_parquet(patterns: Sequence[str], say: Say, no_labels: bool) -> _ImageL
     if no_labels or len(unlabelled) == len(labels):
         return _list_without_labels(names, splits, rows.read_image, say)
     if unlabelled:
-        remedy = "leave out files without labels, or give --no-labels"
+        remedy = "leave out files without labels, or pass --no-labels"
         raise DataError(f"{rows.describe_row(unlabelled[0])}: the image has no label", remedy)
     kinds = {type(label) for label in labels}
     if len(kinds) > 1 or not kinds <= {int, str, bool}:
-        raise DataError(f"{_describe_input(patterns)}: each label must be a whole number, or each label a text")
+        raise DataError(f"{_describe_input(patterns)}: labels must be all integers or all strings")
     if kinds == {int}:
         if differing := rows.describe_differing_classes():
             labels = _name_labels(files, rows)
@@ -271,7 +273,7 @@ def _name_labels(files: Sequence[Path], rows: ParquetImages) -> list[str]:
         for label in sorted(set(labels)):
             if not 0 <= label < len(names) or names.count(names[label]) > 1:
                 problem = (
-                    f"{rows.describe_differing_classes()}, and {file} has no name of its own for the label {label}"
+                    f"{rows.describe_differing_classes()}, and {file} has no unique class name for the label {label}"
                 )
                 raise DataError(problem, "write all files with the same list of classes")
         named_labels += [names[label] for label in labels]
@@ -390,7 +392,7 @@ def _without_copies(names: Sequence[str], splits: Sequence[str], digests: Sequen
     copies = [number for number, digest in enumerate(digests) if splits[number] != splits[owners[digest]]]
     if copies:
         pair = f"{names[copies[0]]} and {names[owners[digests[copies[0]]]]}"
-        kept = "each stays only in the last of train, valid and test"
+        kept = "each is kept in one split only, preferring test, then valid, then train"
         say(f"{len(copies)} images have the same pixels as an image of another split, such as {pair}; {kept}")
     return sorted(set(range(len(names))) - set(copies))
 

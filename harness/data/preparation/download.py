@@ -61,7 +61,7 @@ class DownloadCommand:
         for name, download in self._announce_downloads().items():
             with self._note_failure(name), self._hold_files(name, download) as source:
                 if source:
-                    self.say(f"{name}: its files wait in {source}")
+                    self.say(f"{name}: downloaded to {source}")
         self._report("downloaded or prepared")
         return [name for name in self.names if name not in self.failures]
 
@@ -76,7 +76,7 @@ class DownloadCommand:
                     downloads[name] = found
                     self.say(f"{name}: {format_bytes(found.size_bytes)} from {found.server}")
         if total := sum(download.size_bytes for download in downloads.values() if download):
-            self.say(f"downloading {format_bytes(total)} in all to {self.directory / DOWNLOADS_FOLDER}")
+            self.say(f"downloading {format_bytes(total)} in total to {self.directory / DOWNLOADS_FOLDER}")
         return {name: download for name, download in downloads.items() if name not in self.failures}
 
     @contextmanager
@@ -137,9 +137,7 @@ class Download(NamedTuple):
 
 def check_mirror(mirror: str) -> None:
     if mirror and not re.fullmatch(r"https?://[^/@]+(/.*)?", mirror):  # it is not repeated, as it may hold a password
-        raise DataError(
-            "--download takes nothing, or the address of a mirror with http:// or https:// and without a password"
-        )
+        raise DataError("--download takes no value, or the http:// or https:// URL of a mirror, without a password")
 
 
 def find_download(name: str, mirror: str, say: Say) -> Download:
@@ -155,9 +153,9 @@ def find_download(name: str, mirror: str, say: Say) -> Download:
         except DataError as error:
             if mirror or not hub_copy:
                 raise
-            say(f"{name}: {error.problem}, so a copy is tried")
+            say(f"{name}: {error.problem}; trying a copy instead")
     if not hub_copy:
-        raise DataError("its owner asks for an account", _describe_manual_way(name))
+        raise DataError("the official site requires an account", _describe_manual_way(name))
     return _ask_hub(name, *hub_copy)
 
 
@@ -194,9 +192,9 @@ def _ask_owner(name: str, checksums: dict[str, str], mirror: str) -> Download:
         # this is no HEAD request, which the signed addresses of cloud storage refuse
         with _explain_failure(name, url), opener.open(url, timeout=SILENT_SERVER_S) as reply:
             if reply.headers.get_content_type() == "text/html":
-                raise DataError("the server sends a web page in its place")
+                raise DataError("the server returned a web page instead")
             if not reply.length:
-                raise DataError("the server does not tell its size")
+                raise DataError("the server did not report the file size")
             files.append(RemoteFile(file, reply.length, partial(_fetch_from_owner, url, md5, reply.length)))
     return Download(urlsplit(url).netloc, files)
 
@@ -210,7 +208,7 @@ def _fetch_from_owner(url: str, md5: str, size_bytes: int, folder: Path) -> None
         received = file.stat().st_size
         if received < size_bytes:
             raise DataError(f"the connection ended after {received} of {size_bytes} bytes") from None
-        raise DataError(f"its checksum is not the published MD5 {md5}") from None
+        raise DataError(f"its checksum does not match the published MD5 {md5}") from None
 
 
 def _ask_hub(name: str, repository: str, revision: str) -> Download:
@@ -221,7 +219,7 @@ def _ask_hub(name: str, repository: str, revision: str) -> Download:
     def fetch(file: Any, folder: Path) -> None:
         hub.hf_hub_download(repository, file.rfilename, repo_type="dataset", revision=listed.sha, local_dir=folder)
         if size_and_sha256(folder / file.rfilename)["sha256"] != file.lfs.sha256:  # the library compares only sizes
-            raise DataError("its checksum is not the published SHA-256")
+            raise DataError("its checksum does not match the published SHA-256")
 
     with _explain_failure(name, server):
         listed = hub.HfApi().dataset_info(repository, revision=revision, files_metadata=True, timeout=SILENT_SERVER_S)

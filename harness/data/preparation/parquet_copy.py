@@ -53,7 +53,7 @@ def read_parquet_copy(files: Mapping[str, Sequence[Path]], original: DatasetFact
     every = [file for part in files.values() for file in part]
     for split in ("train", "test"):
         if split not in files:
-            raise _make_error(f"{every[0].parent} holds no file {FILE_PATTERNS[split]}")
+            raise _make_error(f"{every[0].parent} contains no file {FILE_PATTERNS[split]}")
     is_multi_label = original.record == "labels"
     columns = (parquet.LABEL_LIST_COLUMN,) if is_multi_label else (*FINE_LABEL_COLUMNS, *parquet.LABEL_COLUMNS)
     rows = parquet.ParquetImages(every, _make_error, label_columns=columns)
@@ -97,7 +97,7 @@ def _read_labels(rows: ParquetImages) -> tuple[tuple[str, ...], list[list[int]]]
             raise _make_error(f"{rows.describe_row(row)}: the image has no label")
     distinct = {value for held in values for value in held}
     if {type(value) for value in distinct} not in ({int}, {str}):
-        raise _make_error("each label in the parquet files must be a whole number, or each label a text")
+        raise _make_error("labels in the parquet files must be all integers or all strings")
     numbers = {value: number for number, value in enumerate(sorted(distinct))}
     labels_by_row = []
     for held in values:
@@ -107,4 +107,4 @@ def _read_labels(rows: ParquetImages) -> tuple[tuple[str, ...], list[list[int]]]
 
 
 def _make_error(problem: str) -> DataError:
-    return DataError(problem, "name a folder with a complete copy of the dataset")
+    return DataError(problem, "pass a folder with a complete copy of the dataset")

@@ -145,7 +145,7 @@ def prepare_custom_dataset(
         name = f"{name}-{digest[:6]}"
     with lock_dataset(name, directory, say) as staging:
         if staging.final.exists() and find_dataset(name, directory) != facts:
-            problem = f"{staging.final} exists already, and was not prepared from the same images with the same splits"
+            problem = f"{staging.final} already exists and was prepared from different images or splits"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
         manifest = _existing_manifest(name, directory, say)
         if manifest:
@@ -196,7 +196,7 @@ def require_source_folder(name: str, source: Path | None, directory: Path) -> No
     if is_generated(name):
         return
     if not is_public(name):
-        raise DataError(f"{name} is damaged, and consists of your own images", f"run {command_to_prepare(name)}")
+        raise DataError(f"the custom dataset {name} is damaged", f"run {command_to_prepare(name)}")
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
     if source is None:
@@ -224,7 +224,7 @@ def _convert_and_install(
     converter = ImageConverter(name, source, facts, skip_broken, progress)
     journal = JournaledWriter(staging.journal, converter)
     if journal.resume():
-        say(f"{name}: resuming after {converter.done} images that an interrupted preparation has written")
+        say(f"{name}: resuming after {converter.done} images written by an interrupted preparation")
     else:
         for path in (staging.journal, staging.new):
             shutil.rmtree(path, ignore_errors=True)
@@ -252,12 +252,12 @@ def _read_files(name: str, folder: Path, say: Say) -> tuple[SourceDataset, Datas
         if not files:
             raise
     source, split_id = read_parquet_copy(files, original)
-    say(f"{name}: these parquet files are a copy, which gets runs of its own and a note in the tables")
+    say(f"{name}: these parquet files are a copy of the dataset; runs on it get separate keys and a note in tables")
     return source, find_copy(name, split_id) or original
 
 
 def _generate_files(name: str, staging: StagingFolders) -> Path:
-    """Return a folder with the files of a stand-in, which are read like the real ones; the digits need none."""
+    """Generate a synthetic dataset's files in the real layout, and return their folder; the digits need no files."""
     if name.endswith(SYNTHETIC_SUFFIX):
         with explain_write_errors(staging.synthetic_source.parent):
             staging.synthetic_source.mkdir()

@@ -74,7 +74,7 @@ def name_dataset(dataset: str | None, options: PrepareOptions, directory: Path) 
     if dataset is None:
         raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
     if options.no_labels and not options.images:
-        raise ConfigError("--no-labels is for your own images", "give --imagefolder or --parquet too")
+        raise ConfigError("--no-labels is for your own images", "also pass --imagefolder or --parquet")
     if options.images:
         return dataset
     if options.longest_side is not None and not dataset.endswith(f"-{options.longest_side}px"):
@@ -106,7 +106,7 @@ def check_sources(
         return bool(options.lists)
     elif not is_downloaded:
         require_source_folder(name, options.source, directory)
-    say(f"to do: the {images} images of {name}, in {directory}")
+    say(f"to do: prepare the {images} images of {name}, in {directory}")
     return True
 
 

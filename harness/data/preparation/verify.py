@@ -87,7 +87,7 @@ class DatasetVerifier:
         training = np.concatenate([self._lists["train"], self._lists["valid"]])
         for title, numbers in self._lists.items():
             if title not in SPLITS and not np.isin(numbers, training).all():
-                yield f"{image_list_path(self.folder, title)} lists images that are not for training"
+                yield f"{image_list_path(self.folder, title)} lists images that are not training images"
 
     def _verify_beton(self, file: str, beton: Beton) -> Iterator[str]:
         splits = list_splits_in(file)

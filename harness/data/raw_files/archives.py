@@ -74,7 +74,7 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
         if archive.is_file():
             return _unpack(archive, folder)
     names = " nor ".join((f"a folder {folder}", *archives))
-    raise DataError(f"{source} holds neither {names}; get it from {where}")
+    raise DataError(f"{source} contains neither {names}; get it from {where}")
 
 
 def _choose_destination(archive: Path) -> Path:
@@ -135,7 +135,9 @@ def _extract_zip(archive: Path, target: Path, limit: int) -> None:
             raise _too_large_error(limit)
         for member in zipped.infolist():
             if _escapes_folder(member.filename.replace("\\", "/")) or member.external_attr >> 28 not in _ZIPPED_KINDS:
-                raise _RefusedError(f"its member {member.filename!r} leads outside it or is not a regular file")
+                raise _RefusedError(
+                    f"its member {member.filename!r} points outside the archive or is not a regular file"
+                )
             zipped.extract(member, target)
 
 
@@ -154,7 +156,7 @@ def _safe_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
     """
     for member in tar:
         if _escapes_folder(member.name) or not (member.isreg() or member.isdir()) or member.issparse():
-            raise _RefusedError(f"its member {member.name!r} leads outside it or is not a regular file")
+            raise _RefusedError(f"its member {member.name!r} points outside the archive or is not a regular file")
         member.mode = 0o755 if member.isdir() else 0o644
         member.uid = os.getuid()
         member.gid = os.getgid()
@@ -217,7 +219,7 @@ def _failure_message(archive: Path, destination: Path, error: Exception) -> str:
     if isinstance(error, OSError) and error.errno is not None:
         remedy = "free some space, or set HARNESS_DATA to another folder"
         return f"{archive} cannot be unpacked into {destination} ({error}); {remedy}"
-    return f"{archive} is damaged or incomplete ({type(error).__name__}: {error}); fetch it again"
+    return f"{archive} is damaged or incomplete ({type(error).__name__}: {error}); download it again"
 
 
 class TarMember(NamedTuple):
@@ -243,10 +245,10 @@ def list_members(archive: Path, start: int = 0) -> list[TarMember]:
                 file.seek(tar.offset)
                 whole = file.read(tarfile.BLOCKSIZE) == bytes(tarfile.BLOCKSIZE)
     except (tarfile.TarError, OSError) as error:
-        raise DataError(f"{archive} cannot be read ({error}); fetch it again") from error
+        raise DataError(f"{archive} cannot be read ({error}); download it again") from error
     if not whole:
         raise DataError(
-            f"{archive} is damaged or incomplete: there is no file header at byte {tar.offset}; fetch it again"
+            f"{archive} is damaged or incomplete: there is no file header at byte {tar.offset}; download it again"
         )
     return members
 
@@ -262,5 +264,5 @@ class TarReader:
         """Return the bytes of a file in the archive."""
         content = os.pread(self._file.fileno(), member.size, member.start)
         if len(content) != member.size:
-            raise DataError(f"{self.path} ends within {member.name}; fetch it again")
+            raise DataError(f"{self.path} ends within {member.name}; download it again")
         return content

@@ -95,7 +95,7 @@ def _read_pickles(folder: DatasetFolder, layout: CifarLayout) -> _CifarContent:
     file, key = layout.meta
     named = _unpickle(folder, file, key)[key]
     if not isinstance(named, list) or tuple(named) != layout.classes[: folder.facts.classes]:
-        raise folder.error(f"{folder.root / file} does not name the classes of {layout.name}, but {str(named)[:100]}")
+        raise folder.error(f"{folder.root / file} does not list the classes of {layout.name}; found {str(named)[:100]}")
     train = [_read_batch(folder, file, layout.labels) for file in layout.files["train"]]
     test = [_read_batch(folder, file, layout.labels) for file in layout.files["test"]]
     labels = np.concatenate([batch_labels for batch_labels, _ in train + test])
@@ -129,7 +129,7 @@ def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     except (PickleError, OSError) as error:
         raise folder.error(f"{path} cannot be read (it {error})") from error
     if not isinstance(content, dict) or not content.keys() >= set(keys):
-        raise folder.error(f"{path} does not hold {' and '.join(keys)}")
+        raise folder.error(f"{path} does not contain {' and '.join(keys)}")
     return content
 
 

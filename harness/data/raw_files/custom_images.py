@@ -30,18 +30,18 @@ IMAGE_SUFFIXES = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".pjpeg", ".mpo"),
     *(".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm", ".pbm", ".pnm"),
 )
-LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>; or give --no-labels"
+LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>; or pass --no-labels"
 # what is left out of a dataset
 HIDDEN = "hidden files or folders"
-WITHOUT_CLASS = "files outside the folders of classes"
+WITHOUT_CLASS = "files outside the class folders"
 LINKED_FOLDERS = "links to folders inside a class"
-NO_IMAGES = "files without the ending of a supported image format"
+NO_IMAGES = "files without a supported image extension"
 MAX_SUFFIXES_SHOWN = 5
 CLASS_LEVELS = 2  # the folder of a class is at most this deep, as in FOLDER/train/<class>
 
 # the conversions by which an image is shown
-TURNED = "turned by the EXIF orientation"
-FLATTENED = "with transparency put on white"
+TURNED = "rotated according to the EXIF orientation"
+FLATTENED = "with transparency replaced by white"
 SCALED = "with more than 8 bits"
 OUTLIERS = 0.001  # this share of an image's values at each end does not count for its range: hot and dead pixels
 HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice
@@ -91,10 +91,10 @@ def list_image_names(root: Path, say: Say) -> list[str]:
     try:
         names = [str(file.relative_to(root)) for file in _walk_images(root, left_out, CLASS_LEVELS)]
     except OSError as error:
-        raise DataError(f"{error.filename} cannot be read ({error.strerror})", "name a folder of images") from error
+        raise DataError(f"{error.filename} cannot be read ({error.strerror})", "pass a folder of images") from error
     _tell_of_left_out(root, left_out, say)
     if not names:
-        raise DataError(f"{root} contains no images", "name a folder with files such as .jpg or .png")
+        raise DataError(f"{root} contains no images", "pass a folder with files such as .jpg or .png")
     return names
 
 
@@ -113,7 +113,7 @@ def _find_split_folders(root: Path) -> dict[Path, str]:
     if not has_only_splits and not any(_subfolders(folder) for folder in named_like_splits):
         return {root: "train"}
     if others := folders.keys() - SPLIT_BY_FOLDER_NAME:
-        problem = f"{root} has the folder {min(others)} beside folders of splits"
+        problem = f"{root} has the folder {min(others)} next to the split folders"
         raise DataError(problem, f"remove it, or rename it to one of {', '.join(SPLIT_BY_FOLDER_NAME)}")
     return {folder: SPLIT_BY_FOLDER_NAME[name] for name, folder in folders.items()}
 
@@ -162,11 +162,11 @@ def _refuse_unknown_splits(images: dict[Path, list[Path]]) -> None:
             uses.update(subfolders[folder])
     for folder, names in subfolders.items():
         if any(uses[name] > 1 for name in names):
-            raise DataError(f"{folder} contains no images, but folders that look like classes", LAYOUT)
+            raise DataError(f"{folder} contains no images, only folders that look like classes", LAYOUT)
 
 
 def _count_suffixes(files: Iterable[Path]) -> str:
-    counts = Counter(file.suffix.lower() or "without ending" for file in files)
+    counts = Counter(file.suffix.lower() or "without an extension" for file in files)
     shown = ", ".join(f"{count} {suffix}" for suffix, count in counts.most_common(MAX_SUFFIXES_SHOWN))
     return shown + (", ..." if len(counts) > MAX_SUFFIXES_SHOWN else "")
 

@@ -134,7 +134,7 @@ class DatasetFolder:
             except ValueError as error:
                 raise self.error(f"{path}, line {line_number}: {line!r} is not an image and its class") from error
             if label not in numbers:
-                raise self.error(f"{path}, line {line_number}: {label!r} is none of the {len(numbers)} classes")
+                raise self.error(f"{path}, line {line_number}: {label!r} is not one of the {len(numbers)} classes")
             rows.append((name, numbers[label]))
         return rows
 
@@ -197,7 +197,7 @@ class DatasetFolder:
     def _check_names(self, names: Sequence[str]) -> None:
         out = [name for name in names if name.startswith("/") or ".." in name.split("/")]
         if out:
-            raise self.error(f"{len(out)} image paths lead out of {self.root}: {_first_names(out)}")
+            raise self.error(f"{len(out)} image paths point outside {self.root}: {_first_names(out)}")
         folders: dict[str, list[str]] = defaultdict(list)
         for name in names:
             folders[name.rpartition("/")[0]].append(name)

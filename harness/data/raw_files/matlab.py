@@ -47,7 +47,7 @@ def _elements(content: memoryview, order: str) -> Iterator[tuple[int, memoryview
             yield kind & 0xFFFF, content[4 : 4 + (kind >> 16)]
             size = 0
         elif 8 + size > len(content):
-            raise ValueError("it is cut off")
+            raise ValueError("it is truncated")
         else:
             yield kind, content[8 : 8 + size]
         padding = 0 if kind == COMPRESSED_TYPE else -size % 8

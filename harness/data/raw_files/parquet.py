@@ -188,7 +188,7 @@ class ParquetDataset(ParquetImages):
         files = {split: sorted(folder.root.glob(pattern)) for split, pattern in parts.items()}
         for split, pattern in parts.items():
             if not files[split]:
-                raise folder.error(f"{folder.root} holds no file {pattern}")
+                raise folder.error(f"{folder.root} contains no file {pattern}")
         every = [file for part in files.values() for file in part]
         super().__init__(every, folder.error)
         if differing := self.describe_differing_classes():

@@ -1,4 +1,4 @@
-"""Generate the pictures of stand-in datasets.
+"""Generate the pictures of synthetic datasets.
 
 The pictures are small and have various sizes. A network can learn the classes of the pictures, but not from the mean
 colour alone.

@@ -1,6 +1,6 @@
-"""Read the folders and lists of images that the datasets of PASCAL VOC have in common, and generate stand-ins for them.
+"""Read the folders and image lists shared by the PASCAL VOC datasets, and generate synthetic versions.
 
-The images of a stand-in show one to three ellipses with a texture on a dark background.
+The synthetic images show one to three ellipses with a texture on a dark background.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def write_voc2012(root: Path, sbd: Path, facts: DatasetFacts) -> None:
 
     As in the real datasets, some images are in both VOC 2012 and the SBD.
     """
-    from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only stand-ins need it
+    from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only for synthetic data
 
     lists: dict[Path, str] = defaultdict(str)
     (sbd / "cls").mkdir(parents=True)

@@ -64,7 +64,7 @@ def read(source: Path, facts: DatasetFacts, wanted: tuple[str, ...] = ()) -> Sou
     tree = dataset_root(source, KAGGLE_FOLDER)
     if not (tree / "train").is_dir():
         known = f"neither {TAR_FILES['train']} nor a folder train nor files {PARQUET_PATTERNS['train']}"
-        raise DataError(f"{source} holds {known}; get the dataset from {WHERE}")
+        raise DataError(f"{source} contains {known}; get the dataset from {WHERE}")
     return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE), wanted)
 
 
@@ -97,7 +97,7 @@ def _require_classes(place: Path, present: Iterable[str], wanted: tuple[str, ...
     missing = sorted(set(wanted) - set(present))
     if missing:
         problem = f"{place} lacks {len(missing)} of the {len(wanted)} classes, such as {missing[0]}"
-        raise DataError(problem, "give the whole of ImageNet as --source, since subsets of it differ in their classes")
+        raise DataError(problem, "pass the full ImageNet as --source, because its subsets differ in their classes")
 
 
 def _from_tree(folder: DatasetFolder, lists: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:

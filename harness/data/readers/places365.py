@@ -81,7 +81,7 @@ def _name_image_folders(root: Path, size: str) -> tuple[str, str]:
     if held and size not in held:
         copy, dataset = COPIES[held[0]]
         remedy = f"get {TRAIN_ARCHIVES[size]} and val_{size}.tar from {WHERE}, or prepare it as {dataset}"
-        raise DataError(f"{root} holds only {copy} of Places365, which gives other results", remedy)
+        raise DataError(f"{root} contains only {copy} of Places365, which gives different results", remedy)
     unpacked, renamed = _train_folder_names(size)
     train = renamed if (root / renamed).is_dir() else unpacked
     return train, f"val_{size}"

@@ -67,7 +67,7 @@ def _parse_box(element: ElementTree.Element, classes: Sequence[str]) -> list[int
     """
     name = element.findtext("name", "")
     if name not in classes:
-        raise ValueError(f"{name!r} is none of the {len(classes)} classes")
+        raise ValueError(f"{name!r} is not one of the {len(classes)} classes")
     left, top, right, bottom = (
         round(float(element.findtext(f"bndbox/{side}", ""))) for side in ("xmin", "ymin", "xmax", "ymax")
     )

@@ -23,7 +23,7 @@ from harness.core.files import is_storage_failure, retry_read
 
 Bytes = NDArray[np.uint8]
 DAMAGE_REMEDY = (
-    "if this is a copy in HARNESS_SCRATCH, it is replaced; otherwise delete its folder, and prepare it again"
+    "if this is a copy in HARNESS_SCRATCH, it will be replaced; otherwise delete its folder and prepare it again"
 )
 
 FORMAT_VERSION = 2  # the version of the file format, which has not changed since FFCV 1.0
@@ -234,7 +234,9 @@ class Beton:
         return checksums[:-1]
 
     def _foreign_file_error(self, why: str) -> DataError:
-        return DataError(f"{self.path} is of another version of the harness, or no dataset ({why})", self._remedy())
+        return DataError(
+            f"{self.path} was written by another version of the harness, or is not a dataset ({why})", self._remedy()
+        )
 
     def _damage_error(self, why: str) -> DataError:
         return DamagedDatasetError(f"{self.path} is broken: {why}", self._remedy(), self.path)

@@ -19,7 +19,7 @@ def check_custom_name(name: str) -> None:
 
 
 def is_generated(name: str) -> bool:
-    """Return whether a dataset can be prepared without original files, like scikit-learn's digits and all stand-ins."""
+    """Return whether a dataset can be prepared without original files, like the digits and synthetic datasets."""
     return is_public(name) and original_facts(name).is_toy
 
 

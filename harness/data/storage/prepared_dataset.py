@@ -44,7 +44,7 @@ class Dataset:
 
     A split is called `train`, `valid`, `train+valid` or `test`, or has the name of a file in `lists/`. `local_copy` is
     called each time that a file is needed, and returns the path of the copy that should be read. `max_images` is
-    the largest number of images per split in a rehearsal, which tests a run with a few updates. A rehearsal reads
+    the largest number of images per split in a smoke test. A smoke test reads
     validation images in place of the test split. Its images are evenly spaced, so that every class occurs, unless
     `subset_start` is set: then they begin at this place in a fixed random order of the split.
     """

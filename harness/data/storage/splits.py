@@ -96,7 +96,7 @@ def read_image_list(path: Path, names: Sequence[str], numbers: Integers) -> Inte
         shown = ", ".join(f"line {place}: {lines[place - 1].strip()[:200]!r}" for place in unknown_lines[:3])
         more = f" (and {len(unknown_lines) - 3} more)" if len(unknown_lines) > 3 else ""
         are = "is" if len(unknown_lines) == 1 else "are"
-        raise DataError(f"{path}, {shown}{more} {are} none of the {len(known)} images to choose from")
+        raise DataError(f"{path}, {shown}{more} {are} not among the {len(known)} available images")
     if not chosen:
         raise DataError(f"{path} lists no images; write one file name per line")
     return np.sort(np.fromiter(chosen, dtype=np.int64))
@@ -114,7 +114,7 @@ def _sort_by_digest(names: Sequence[str], numbers: Integers, digest: Callable[[s
 def _hold_out_first(ordered: Integers, count: int, what: str) -> tuple[Integers, Integers]:
     """Hold out the first `count` images of `ordered`; return the remaining and the validation images, both sorted."""
     if count > len(ordered):
-        raise DataError(f"{what}: {count} images are to be held out, but there are only {len(ordered)} to choose from")
+        raise DataError(f"{what}: cannot hold out {count} images, because there are only {len(ordered)}")
     return np.sort(ordered[count:]), np.sort(ordered[:count])
 
 

@@ -89,7 +89,7 @@ def check_target(record: RecordType, target: bytes, classes: int, height: int, w
     problem: str | None = None
     match record:
         case "class" | "unlabelled" if target:
-            problem = f"besides its class, an image needs no target, but has one of {len(target)} bytes"
+            problem = f"an image with a class label needs no other target, but this target has {len(target)} bytes"
         case "labels":
             problem = _wrong_labels(decode_labels(target), classes)
         case "boxes":

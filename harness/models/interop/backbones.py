@@ -1,4 +1,4 @@
-"""Build the backbone of a pretraining, with random weights or with those of an import."""
+"""Build the backbone of a pretraining run, with random weights or imported weights."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ IMPORT_AGAIN = "import it again with `harness import`"
 
 
 class ImportFolders(Protocol):
-    """Tells a training where an import keeps its files, which is all that it needs of the folder of all runs."""
+    """Locates the files of an imported encoder, which is all that training needs from the runs folder."""
 
     def attempt_folder(self, key: str, /) -> Path:
         """Return the folder with the definition and the weights of the import `key`."""
@@ -44,7 +44,7 @@ def build_initial_backbone(backbone: Backbone, runs: ImportFolders | None) -> En
         assert backbone.imported is not None, "only an import has weights"
         path = _import_folder(backbone.imported, runs) / ENCODER_FILE
         if not path.is_file():
-            raise DataError(f"{path}, which model.weights names, is missing", IMPORT_AGAIN)
+            raise DataError(f"{path} (from model.weights) is missing", IMPORT_AGAIN)
         encoder.load_state_dict(load_tensors(path, IMPORT_AGAIN, backbone.imported.tensors_sha256))
     adopt_batch_norms(encoder)
     return encoder
@@ -95,7 +95,7 @@ def _define_network(backbone: Backbone, runs: ImportFolders | None) -> tuple[Imp
         with torch.device("meta"):
             network = build_timm_network(settings)
     features = getattr(network, "head_hidden_size", network.num_features)
-    assert isinstance(features, int), "every model of timm tells the size of its features"
+    assert isinstance(features, int), "every timm model reports its feature dimension"
     definition = json.dumps(settings, sort_keys=True).encode()
     return replace(spec, features=features, definition_sha256=hashlib.sha256(definition).hexdigest()), definition
 
@@ -114,7 +114,7 @@ def check_arguments(backbone: Backbone, encoder: Encoder, runs: ImportFolders, s
         shape = tuple(encoder.eval()(torch.zeros(2, 3, size, size)).shape)
     encoder.train()
     if shape != (2, encoder.features):
-        problem = f"the encoder returns the shape {shape} for 2 images, not {encoder.features} features for each"
+        problem = f"the encoder returns the shape {shape} for 2 images, not {encoder.features} features per image"
         raise ConfigError(problem, "check model.arguments")
 
 

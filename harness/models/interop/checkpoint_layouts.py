@@ -110,7 +110,7 @@ class ArchitectureOption:
             if key not in _SETTINGS or not re.fullmatch(_SETTINGS[key], value):
                 raise ConfigError(
                     f"cannot be built with --architecture {escape_controls(text)}",
-                    "give a name in timm, num_heads=N, global_pool=token or avg, img_size=N, or stem_padding=1 or 2",
+                    "use a timm model name, num_heads=N, global_pool=token or avg, img_size=N, or stem_padding=1 or 2",
                 )
             settings[key] = int(value) if value.isdigit() else value
         return cls(name, settings)
@@ -119,7 +119,7 @@ class ArchitectureOption:
         """Raise ConfigError for a setting that is not one of those that the network knows."""
         for key in self.settings:
             if key not in known:
-                raise ConfigError(f"holds {network}, which has no {key}", "leave it out of --architecture")
+                raise ConfigError(f"contains {network}, which has no setting {key}", "leave it out of --architecture")
 
 
 @dataclass(frozen=True)
@@ -163,9 +163,9 @@ class FoundEncoder:
     def describe_choices(self) -> list[str]:
         """Return a line for everything that was chosen or assumed, with the option that changes it."""
         lines = []
-        took = f"took the encoder {_join_names([self.part])}"
+        took = f"used the encoder {_join_names([self.part])}"
         if self.other_parts:
-            lines.append(f"{took}; --part chooses another: {_join_names(self.other_parts)}")
+            lines.append(f"{took} (other values of --part: {_join_names(self.other_parts)})")
         elif self.part != WHOLE_FILE:
             lines.append(took)
         return lines + list(self.architecture.assumptions)
@@ -204,7 +204,7 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
 
     """
     if isinstance(checkpoint, Skipped):
-        problem = f"holds a whole {_join_names([checkpoint.name])}, which only its own code can build"
+        problem = f"contains a pickled {_join_names([checkpoint.name])}, which cannot be built without its code"
         raise ConfigError(problem, "save the model's state_dict() instead")
     option = ArchitectureOption.parse(architecture)
     timm_names = list_timm_tensors(option) if option.name else []
@@ -213,8 +213,8 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
     if not parts:
         wanted = f"{option.name} of timm" if option.name else "ResNet or ViT"
         raise ConfigError(
-            f"holds no {wanted}, but {_describe_content(checkpoint)}",
-            "name its network in timm by `harness import --architecture`, or build it in a .py file",
+            f"contains no {wanted}; found {_describe_content(checkpoint)}",
+            "pass its timm model name to `harness import --architecture`, or build it in a .py file",
         )
     chosen = parts[0] if part is None else _choose_part(parts, part)
     tensors = _take_tensors(chosen, parts, set(timm_names))
@@ -348,7 +348,7 @@ def _choose_part(parts: list[_Part], wanted: str) -> _Part:
     for fitting in (by_name, by_words, by_text):
         if len(fitting) == 1:
             return fitting[0]
-    problem = f"has {len(by_text) or 'no'} encoders that fit --part {escape_controls(wanted)}"
+    problem = f"has {len(by_text) or 'no'} encoders that match --part {escape_controls(wanted)}"
     raise ConfigError(problem, f"choose one of {_join_names([part.name for part in parts])}")
 
 
@@ -386,33 +386,35 @@ def describe_resnet(
     # torchvision's first stage follows four layers: convolution, batch norm, ReLU and max-pool
     if first_stage == 2 or (first_stage == 3 and not small_stem):
         missing = "ReLU" if first_stage == 2 else "max-pool"
-        raise ConfigError(f"holds a ResNet without a {missing} before its first stage", "build it in a .py file")
+        raise ConfigError(f"contains a ResNet without a {missing} before its first stage", "build it in a .py file")
     if not (small_stem and "layer4.0.conv1.weight" in tensors):
-        option.check_settings("a ResNet without the stem for CIFAR")
+        option.check_settings("a ResNet without the CIFAR stem")
         return Architecture()
     option.check_settings("a ResNet", "stem_padding")
     if "stem_padding" in option.settings:
         return Architecture(has_wide_padding=option.settings["stem_padding"] == 2)
     if solo_learn:
-        padding = "padding 2, as in solo-learn; --architecture stem_padding=1 sets the other padding"
+        padding = "padding 2, as in solo-learn (the alternative is --architecture stem_padding=1)"
     else:
-        padding = "padding 1, as usual; --architecture stem_padding=2 sets the other padding"
+        padding = "the usual padding 1 (the alternative is --architecture stem_padding=2)"
     assumption = f"assumed that the first convolution (3x3) has stride 1, no max-pool and {padding}"
     return Architecture(has_wide_padding=solo_learn, assumptions=(assumption,))
 
 
 def describe_simclr_v2(_tensors: Mapping[str, Tensor], option: ArchitectureOption) -> Architecture:
     """Return the architecture of a ResNet that was converted from SimCLR v2."""
-    option.check_settings("a ResNet of SimCLR")
+    option.check_settings("a SimCLR ResNet")
     return Architecture(is_simclr=True)
 
 
 def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco: bool) -> Architecture:
     """Return the arguments of timm's VisionTransformer for tensors with its names; `moco` is true for MoCo v3's."""
-    option.check_settings("a ViT whose size its tensors show", "num_heads", "global_pool")
+    option.check_settings("a ViT whose size is inferred from its tensors", "num_heads", "global_pool")
     for name, dimensions in {"patch_embed.proj.weight": 4, "pos_embed": 3, "blocks.0.mlp.fc1.weight": 2}.items():
         if name not in tensors or tensors[name].ndim != dimensions or not tensors[name].numel():
-            raise ConfigError(f"holds a ViT without the usual {name}", "name its network in timm by --architecture")
+            raise ConfigError(
+                f"contains a ViT without the usual {name}", "pass its timm model name with --architecture"
+            )
     channels, _, patch, _ = tensors["patch_embed.proj.weight"].shape
     depth = 1
     while f"blocks.{depth}.attn.qkv.weight" in tensors:
@@ -420,7 +422,7 @@ def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco
     positions = tensors["pos_embed"].shape[1]
     has_class_token = "cls_token" in tensors
     if positions > _MOST_POSITIONS:
-        raise ConfigError(f"holds a ViT with {positions} positions", "build it in a .py file")
+        raise ConfigError(f"contains a ViT with {positions} positions", "build it in a .py file")
     grid = math.isqrt(positions)
     heads = min(max(channels // _CHANNELS_PER_HEAD, 1), _MOST_HEADS)
     if moco and channels == _MOCO_SMALL_CHANNELS:
@@ -431,8 +433,8 @@ def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco
     }
     chosen = assumed | dict(option.settings)
     if channels % int(chosen["num_heads"]):
-        problem = f"holds a ViT of {channels} channels, which {chosen['num_heads']} heads cannot share"
-        raise ConfigError(problem, "set their number by --architecture num_heads=N")
+        problem = f"contains a ViT of width {channels}, which is not divisible by {chosen['num_heads']} heads"
+        raise ConfigError(problem, "set the number of heads with --architecture num_heads=N")
     arguments = {
         "img_size": grid * patch,
         "patch_size": patch,
@@ -448,7 +450,7 @@ def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco
         **chosen,
     }
     unset = ",".join(f"{key}={value}" for key, value in assumed.items() if key not in option.settings)
-    assumption = f"assumed --architecture {unset}, which the shapes of a ViT cannot show; give other values if need be"
+    assumption = f"assumed --architecture {unset}, which cannot be inferred from a ViT's tensor shapes"
     return Architecture(VIT, arguments, grid * patch, assumptions=(assumption,) if unset else ())
 
 
@@ -469,7 +471,7 @@ def list_timm_tensors(option: ArchitectureOption) -> list[str]:
     name = str(option.name)
     # only plain names: timm would fetch a name such as hf-hub:owner/model
     if name not in timm.list_models():
-        nearest = ", ".join(difflib.get_close_matches(name, timm.list_models())) or "a name of timm.list_models()"
+        nearest = ", ".join(difflib.get_close_matches(name, timm.list_models())) or "a name from timm.list_models()"
         raise ConfigError(f"cannot be built as {escape_controls(name)}, which timm does not have", f"try {nearest}")
     try:
         with torch.device("meta"):

@@ -32,17 +32,19 @@ def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
             f"{path} {error}, which no BYOL checkpoint needs; refused, and none of its code was run"
         ) from None
     except PickleError as error:
-        raise DeepMindCheckpointError(f"{path} {error}; fetch it again") from None
+        raise DeepMindCheckpointError(f"{path} {error}; download it again") from None
     try:
         experiment = checkpoint["experiment_state"]
         parameters, state = experiment["online_params"], experiment["online_state"]
     except (KeyError, TypeError, IndexError):
-        raise DeepMindCheckpointError(f"{path} holds no experiment_state with online_params and online_state") from None
+        raise DeepMindCheckpointError(
+            f"{path} contains no experiment_state with online_params and online_state"
+        ) from None
     try:
         return rename_to_torchvision(parameters, state)
     # these errors mean that the file lacks a dictionary or an array that every BYOL checkpoint contains
     except (AttributeError, TypeError, ValueError) as error:
-        raise DeepMindCheckpointError(f"{path} holds no ResNet: {error}") from None
+        raise DeepMindCheckpointError(f"{path} contains no ResNet: {error}") from None
 
 
 def rename_to_torchvision(parameters: Mapping[str, Any], state: Mapping[str, Any]) -> dict[str, Tensor]:
@@ -71,7 +73,7 @@ def _translate_name(module: str) -> tuple[str, bool]:
         return _STEM[inner], inner.endswith("batchnorm")
     block_match = _BLOCK.fullmatch(inner)
     if block_match is None:
-        raise ValueError(f"its module {module} does not belong to a ResNet of version 1")
+        raise ValueError(f"its module {module} does not belong to a ResNet v1")
     group, block, kind, number, shortcut = block_match.groups()
     prefix = f"layer{int(group) + 1}.{block}"
     if shortcut == "conv":
@@ -98,14 +100,14 @@ def _read_tensor(tree: Mapping[str, Any], module: str, name: str) -> Tensor:
 
 
 def _create_array(_make: Any, _arguments: Any, state: Any, _attributes: Any = None) -> RawArray:
-    """Stand in for the function by which the library dill stores arrays."""
+    """Substitute for the function that dill uses to store arrays."""
     array = RawArray()
     array.state = state
     return array
 
 
 def _create_named_tuple(_name: str, fields: Any, *_: Any) -> type:
-    """Return a stand-in for a class of named tuples, which builds dictionaries."""
+    """Return a substitute for a namedtuple class that builds dictionaries instead."""
 
     class Fields:
         def __new__(cls, *values: Any) -> Any:
@@ -122,7 +124,7 @@ class _HaikuMapping:
 
 
 def _skip_scalar(_kind: Any, _data: Any) -> None:
-    """Stand in for numpy's single numbers; weights are always arrays."""
+    """Substitute for numpy scalars, which can be skipped because weights are always arrays."""
 
 
 _STATE = _create_named_tuple("state", ("online_params", "target_params", "online_state", "target_state", "opt_state"))

@@ -38,10 +38,10 @@ _LOADING_SETTINGS = re.compile(r".*(backbone|quantization).*|attribute_map|archi
 def fetch_model(name: str, folder: Path, say: Callable[[str], None]) -> None:
     """Fetch the model `name` into `folder`; the weights are fetched only if its configuration is that of an encoder."""
     if not _fetch_file(name, CONFIG_FILE, folder, is_first=True):
-        raise ConfigError(f"{name} has no {CONFIG_FILE} on the hub", "download its checkpoint, and name that file")
+        raise ConfigError(f"{name} has no {CONFIG_FILE} on the hub", "download its checkpoint and pass that file")
     if find_library(read_json_object(folder / CONFIG_FILE, name), name) == "transformers":
         _fetch_file(name, PREPROCESSOR_FILE, folder)
-    say(f"fetching {name} from the hub, which is needed only once")
+    say(f"fetching {name} from the hub (first use only)")
     for file in WEIGHTS_FILES:
         if _fetch_file(name, file, folder):
             break
@@ -78,10 +78,10 @@ def _explain_failed_fetch(name: str, error: Exception, is_invalid_name: bool) ->
         near = difflib.get_close_matches(name, list_timm_names()) if name.startswith("timm/") else []
         others = ", ".join(other for other in near if other != name)
         remedy = f"did you mean {others}?" if others else "check the name, or log in with `hf auth login`"
-        return ConfigError(f"{name} is no file here, and no model that the hub gives you", remedy)
+        return ConfigError(f"{name} is neither a local file nor a model that you can access on the hub", remedy)
     cause = error.__cause__ if isinstance(error.__cause__, Exception) else error
     reason = mask_secrets(first_line(cause))[:200]
-    remedy = "check the network, or download the model elsewhere and name its folder"
+    remedy = "check the network, or download the model elsewhere and pass its folder"
     return ConfigError(f"{name} cannot be fetched from the hub ({reason})", remedy)
 
 
@@ -123,16 +123,16 @@ def read_json_object(path: Path, reference: str) -> dict[str, Any]:
         content = json.loads(read_file(path))
     except (OSError, RecursionError, ValueError) as error:
         raise ConfigError(
-            f"{reference}: its {path.name} cannot be read ({first_line(error)})", "fetch it again"
+            f"{reference}: its {path.name} cannot be read ({first_line(error)})", "download it again"
         ) from None
     if not isinstance(content, dict):
-        raise ConfigError(f"{reference}: its {path.name} holds no settings", "fetch it again")
+        raise ConfigError(f"{reference}: its {path.name} contains no settings", "download it again")
     return content
 
 
 def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "transformers"]:
     """Return the library of a model; raise ConfigError if its configuration shows that it cannot be an encoder."""
-    own_file = "build it in a Python file of your own, and name that file"
+    own_file = "build it in your own Python file and pass that file"
     names = _list_setting_names(config)
     if "auto_map" in names:
         raise ConfigError(
@@ -141,15 +141,15 @@ def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "
     if "architecture" in config:
         return "timm"
     if "model_type" not in config:
-        raise ConfigError(f"{reference}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
+        raise ConfigError(f"{reference}: its {CONFIG_FILE} is neither a timm nor a transformers config", own_file)
     if "vocab_size" in config and not {"vision_config", "image_size", "num_channels"} & config.keys():
         raise not_for_images(reference, config["model_type"])
     loading = [name for name in names if _LOADING_SETTINGS.fullmatch(name)]
     if loading:
-        problem = f"{reference} sets {loading[0]}, by which transformers could load other files or code"
+        problem = f"{reference} sets {loading[0]}, which could make transformers load other files or code"
         raise ConfigError(problem, own_file)
     if config.get("is_encoder_decoder"):
-        raise ConfigError(f"{reference} is a {config['model_type']} model, and no plain encoder of images", own_file)
+        raise ConfigError(f"{reference} is a {config['model_type']} model, not a plain image encoder", own_file)
     require_transformers(reference)
     return "transformers"
 
@@ -170,8 +170,8 @@ def _list_setting_names(config: Mapping[str, Any]) -> list[str]:
 
 def not_for_images(reference: str, model_type: object) -> ConfigError:
     """Return the error for a model of text or sound."""
-    problem = f"{reference} is a {model_type} model, which takes no images"
-    return ConfigError(problem, "name a vision model, such as facebook/dinov2-small")
+    problem = f"{reference} is a {model_type} model, which does not take images"
+    return ConfigError(problem, "choose a vision model, such as facebook/dinov2-small")
 
 
 def require_transformers(reference: str) -> None:
@@ -190,7 +190,7 @@ def list_weights_files(folder: Path, reference: str) -> list[Path]:
         return [first]
     parts = read_json_object(first, reference).get("weight_map")
     if not isinstance(parts, dict) or not all(isinstance(x, str) and _FILE_NAME.fullmatch(x) for x in parts.values()):
-        raise ConfigError(f"{reference}: its {first.name} must name files in the same folder", "fetch it again")
+        raise ConfigError(f"{reference}: its {first.name} must name files in the same folder", "download it again")
     return [folder / name for name in sorted(set(parts.values()))]
 
 

@@ -211,7 +211,7 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
     tensors: dict[str, Tensor] = {}
     for file in list_weights_files(folder, reference):
         if not file.is_file():
-            raise ConfigError(f"{reference} lacks {file.name}, a part of its weights", "fetch it again")
+            raise ConfigError(f"{reference} lacks {file.name}, a part of its weights", "download it again")
         if file.suffix == ".safetensors":
             tensors |= read_safetensors(file)[0]
         else:
@@ -228,12 +228,12 @@ def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], re
     """Load a model that `harness export` has written with its definition, which is checked like any configuration."""
     if facts["library"] not in ("timm", "transformers"):
         problem = f"{reference} is built by the Python code in its metadata, which is never executed"
-        raise ConfigError(problem, "name a Python file whose load_weights reads it")
+        raise ConfigError(problem, "pass a Python file whose load_weights reads it")
     with errors_of_network(reference, "export it again"), forbid_fetching():
         settings = json.loads(facts["definition"])
         if facts["library"] == "transformers":
             if find_library(settings["config"], reference) != "transformers":
-                raise ConfigError(f"{reference}: its metadata is no configuration of transformers", "export it again")
+                raise ConfigError(f"{reference}: its metadata is not a transformers config", "export it again")
             return _load_transformers_model(settings["config"], {}, tensors, reference)
         config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
         model = load_timm_model(config, tensors, reference)
@@ -263,13 +263,13 @@ def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], re
         heads = tuple(f"{name.partition('.')[0]}." for name in classifiers)
         for name, tensor in network.state_dict().items():
             if name in tensors and tensors[name].shape != tensor.shape:
-                shapes = f"{list(tensors[name].shape)}, and {architecture} needs {list(tensor.shape)}"
+                shapes = f"{list(tensors[name].shape)}, but {architecture} needs {list(tensor.shape)}"
                 raise ConfigError(f"{reference}: {name} has the shape {shapes}")
         missing, unused = network.load_state_dict(tensors, strict=False)
     _check_complete(reference, architecture, missing)
     unused = [name for name in unused if not name.startswith(heads) and not _is_recomputed(name, network)]
     if unused:
-        raise ConfigError(f"{reference} has the tensor {unused[0]}, for which {architecture} has no place")
+        raise ConfigError(f"{reference} has the tensor {unused[0]}, which is not part of {architecture}")
     definition = json.dumps(settings, sort_keys=True).encode()
     mean = preprocessing.get("mean")
     std = preprocessing.get("std")
@@ -286,7 +286,7 @@ def complete_timm_settings(
     known = importlib.import_module("timm").list_models()
     if architecture not in known:
         raise ConfigError(
-            f"{reference}: {unknown_name_message(architecture, ['those of timm'], 'architecture', known)}"
+            f"{reference}: {unknown_name_message(architecture, ['the timm models'], 'architecture', known)}"
         )
     loading = [name for name in arguments if _TIMM_LOADING.fullmatch(name)]
     if loading:
@@ -368,7 +368,7 @@ def _check_complete(reference: str, architecture: str, missing: list[str]) -> No
     missing = [name for name in missing if not name.endswith("num_batches_tracked")]
     if missing:
         problem = f"{reference} lacks {len(missing)} of the tensors of {architecture}, such as {missing[0]}"
-        raise ConfigError(problem, "they would be random, so get the complete weights")
+        raise ConfigError(problem, "get the complete weights; the missing tensors would stay random")
 
 
 def load_python_model(path: Path) -> LibraryModel:
@@ -386,9 +386,9 @@ def load_python_model(path: Path) -> LibraryModel:
         drawn = [name for name, tensor in tensors.items() if not torch.equal(tensor, others[name])]
     notes = []
     if drawn:
-        notes.append(f"{len(drawn)} of its tensors are random, such as {drawn[0]}; load_weights(encoder) can load them")
+        notes.append(f"{len(drawn)} tensors, such as {drawn[0]}, are random and not set by load_weights(encoder)")
     elif tensors and not hasattr(module, "load_weights"):
-        notes.append("build_encoder() seems to load weights; runs may call it, so do that in load_weights(encoder)")
+        notes.append("build_encoder(), which runs may call, seems to load weights in place of load_weights(encoder)")
     size = getattr(module, "IMAGE_SIZE", None)
     mean = getattr(module, "MEAN", None)
     std = getattr(module, "STD", None)

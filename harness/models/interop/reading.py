@@ -60,7 +60,7 @@ DEEPMIND_IMAGE_SIZE = 224  # the released code of BYOL has no setting for the si
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
 _SMALL_IMAGE_SIZE = 32  # enough to try a ResNet, which takes any size
-ASSUMED_NORMALISATION = "ImageNet's mean and deviation are assumed (--mean, --std)"
+ASSUMED_NORMALISATION = "ImageNet's mean and std are assumed (--mean, --std)"
 SAME_FEATURES = 1e-5  # the largest difference of two networks that count as one, as a share of the largest feature
 
 
@@ -86,9 +86,7 @@ def read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[Ch
     """Return the encoder in a file or folder, and facts about its files."""
     if is_model_folder(file) or file.suffix == ".py":
         if options.architecture or options.part:
-            raise ConfigError(
-                f"{reference} says itself what its architecture is", "leave out --architecture and --part"
-            )
+            raise ConfigError(f"{reference} already specifies its architecture", "leave out --architecture and --part")
         if file.is_dir():
             sha256 = files_sha256(list_model_files(file, reference))
             model = load_model_folder(file, reference)
@@ -98,7 +96,7 @@ def read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[Ch
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
         return check_library_model(model, options, reference), source
     if file.is_dir():
-        remedy = "name a folder that timm or transformers has saved, or a file"
+        remedy = "pass a folder saved by timm or transformers, or a file"
         candidates = [str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)]
         if candidates:
             remedy += f" such as {min(candidates)}"
@@ -121,7 +119,7 @@ def _read_checkpoint_encoder(
         found = find_encoder(content, options.part, options.architecture or exported_padding)
     except ConfigError as error:
         in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
-        remedy = "name its folder" if in_model_folder else error.remedy
+        remedy = "pass its folder instead" if in_model_folder else error.remedy
         raise ConfigError(f"{reference} {error.problem}", remedy) from None
     architecture = found.architecture
     notes = found.describe_choices()
@@ -169,8 +167,8 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, ViewStyle, dict[str
         return tensors, conventions, read_style(read_metadata(file), file), source | {"origin": "safetensors"}
     if start.startswith(pickle.PROTO):
         return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, PAPER_STYLE, source | {"origin": "haiku"}
-    known = "a file of torch.save, a safetensors file or a BYOL checkpoint of DeepMind"
-    raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}, so fetch it again or convert it")
+    known = "a torch.save file, a safetensors file or a DeepMind BYOL checkpoint"
+    raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}; download it again or convert it")
 
 
 def _read_pretraining_size(file: Path, origin: str) -> int | None:
@@ -194,7 +192,9 @@ def check_resnet(
         raise ConfigError(f"{reference}: {error}") from None
     for name, tensor in state.items():
         if not tensor.isfinite().all():
-            raise ConfigError(f"{reference}: {name} holds NaN or infinity", "take a checkpoint from before it diverged")
+            raise ConfigError(
+                f"{reference}: {name} contains NaN or infinity", "use a checkpoint from before training diverged"
+            )
     with torch.device("meta"):
         network = build_imported_encoder(encoder, width)
     network.load_state_dict(state, assign=True)
@@ -219,8 +219,8 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
         raise ConfigError(f"{reference} is not a ResNet that was converted from SimCLR", "leave out --simclr")
     size = options.image_size or model.image_size
     if size is not None and not (isinstance(size, int) and 0 < size <= MAX_IMAGE_SIZE):
-        problem = f"{reference}: the size of its images must be one number up to {MAX_IMAGE_SIZE}, not {size!r}"
-        raise ConfigError(problem, f"give it with `harness import {reference} --as NAME --image-size N`")
+        problem = f"{reference}: its image size must be a single number up to {MAX_IMAGE_SIZE}, not {size!r}"
+        raise ConfigError(problem, f"set it with `harness import {reference} --as NAME --image-size N`")
     mean, std = _choose_normalisation(model.mean, model.std, options, reference)
     spec = ImportedEncoderSpec(
         kind="imported",
@@ -249,8 +249,8 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
         rebuilt = build_library_encoder(spec, model.definition, copy)
         rebuilt.load_state_dict(state)
     if not _are_same(_compute_features(rebuilt, images, reference), features):
-        problem = f"{reference} gives other features when it is built again from its state_dict"
-        raise ConfigError(problem, "keep all its tensors in parameters or buffers, and draw nothing in eval mode")
+        problem = f"{reference} gives different features when rebuilt from its state_dict"
+        raise ConfigError(problem, "keep all its tensors in parameters or buffers, and use no randomness in eval mode")
     if model.library == "python":
         spec = replace(spec, fingerprint=take_fingerprint(rebuilt, images.shape[-1]))
     return CheckedEncoder(spec, state, size, model.definition, notes)
@@ -264,9 +264,9 @@ def _compute_features(encoder: nn.Module, images: Tensor, reference: str) -> Ten
         raise ConfigError(f"{reference} returns a {type(features).__name__}", "return one tensor (images, features)")
     if features.ndim != 2 or len(features) != len(images) or not features.numel() or not features.is_floating_point():
         problem = (
-            f"{reference} returns the shape {tuple(features.shape)} for {len(images)} images, not a vector for each"
+            f"{reference} returns the shape {tuple(features.shape)} for {len(images)} images, not one vector per image"
         )
-        raise ConfigError(problem, "pool maps or tokens, so that it returns real numbers (images, features)")
+        raise ConfigError(problem, "pool the feature maps or tokens into a float tensor of shape (images, features)")
     if not features.isfinite().all():
         raise ConfigError(f"{reference} returns NaN or infinity", "check its weights")
     return features
@@ -313,5 +313,7 @@ def _check_channels(name: str, given: Any, usual: Sequence[float], reference: st
         values *= 3
     lowest = 0 if name == "std" else -math.inf
     if len(values) != 3 or not all(isinstance(x, int | float) and lowest < x < math.inf for x in values):
-        raise ConfigError(f"{reference}: its {name} must be one or three finite numbers, a std above 0, not {given!r}")
+        raise ConfigError(
+            f"{reference}: its {name} must be one or three finite numbers (positive for std), not {given!r}"
+        )
     return tuple(round(float(value), 7) for value in values)

@@ -64,7 +64,7 @@ class EncoderConventions:
             return f"{self.padding} padding and {self.inputs} inputs"
         mean = ",".join(map(str, self.mean))
         std = ",".join(map(str, self.std))
-        scaling = f"mean {mean} and deviation {std}"
+        scaling = f"mean {mean} and std {std}"
         return scaling if self.padding == "torch" else f"{self.padding} padding, {scaling}"
 
     def apply_to(self, encoder: ResNet) -> None:

@@ -1,7 +1,7 @@
 """Read files of torch.save and safetensors files, without running their code.
 
 `torch.load(weights_only=True)` reads the tensors. By itself, it would refuse a whole checkpoint for one object with
-settings, so it is given a stand-in for every class that the file names. Its newest versions also refuse the format
+settings, so it is given a substitute for every class that the file names. Its newest versions also refuse the format
 before torch 1.6, in which MoCo was released, and all refuse newer protocols of pickle, so such a file is repacked.
 """
 
@@ -35,7 +35,7 @@ from harness.specs.style import PAPER_STYLE, ViewStyle
 
 _ZIP_START = b"PK\x03\x04"
 # Names by which a pickle would run programs or code. Safety does not rest on this list, because they would only get a
-# stand-in; but a person should learn that a file is an attack before opening it with another program.
+# substitute; but the user should learn that a file is an attack before opening it with another program.
 _HOSTILE = re.compile(
     r"(.*\.)?(os|posix|nt|subprocess|sys|socket|shutil|runpy|pty|importlib|ctypes|webbrowser|_?pickle|marshal)\..*"
     r"|builtins\.(eval|exec|execfile|compile|open|__import__|breakpoint)|torch\.(serialization\.)?load"
@@ -89,11 +89,13 @@ def read_checkpoint(path: Path) -> Any:
         problem = f"{path} {escape_controls(error)}, which no checkpoint needs"
         raise ConfigError(problem, "refused, and none of its code was run") from None
     except pickle.UnpicklingError:
-        problem = f"{path} holds objects that torch cannot read safely"
+        problem = f"{path} contains objects that torch cannot read safely"
         raise ConfigError(problem, "save the model's state_dict() alone") from None
     except Exception as error:  # a damaged file can raise any exception
-        problem = f"{path} is truncated or not a file of torch.save ({type(error).__name__})"
-        raise ConfigError(problem, "fetch it again") from error  # `retry_read` looks whether the storage is the cause
+        problem = f"{path} is truncated or not a torch.save file ({type(error).__name__})"
+        raise ConfigError(
+            problem, "download it again"
+        ) from error  # `retry_read` looks whether the storage is the cause
 
 
 def read_state_dict(path: Path) -> dict[str, Tensor]:
@@ -140,7 +142,7 @@ class Skipped:
 
 
 class _Survey(RestrictedUnpickler):
-    """A first reading of a checkpoint's pickle, which builds nothing, but finds the stand-ins that it needs."""
+    """A first pass over a checkpoint's pickle that builds nothing and lists the substitutes it needs."""
 
     def __init__(self, file: IO[bytes]) -> None:
         special = {"builtins.getattr": self._find_attribute, "torch._tensor._rebuild_from_type_v2": _mark_tensor}
@@ -166,7 +168,7 @@ class _Survey(RestrictedUnpickler):
         return kind
 
     def _find_attribute(self, owner: Any, name: str) -> Any:
-        """Stand in for getattr, by which protocol 2 names a class inside another."""
+        """Substitute for getattr, by which protocol 2 names a class inside another."""
         return self.find_class(getattr(owner, "name", ""), name)
 
 
@@ -188,7 +190,7 @@ def _load_archive(file: IO[bytes]) -> Any:
             file = _replace_member(archive, f"{folder}/data.pkl", content)
     survey = _Survey(io.BytesIO(content))
     survey.load()
-    # for the names that torch allows by itself, it ignores these stand-ins
+    # torch ignores the substitutes for names that it already allows
     allowed: list[Any] = []
     for name, substitute in survey.substitutes.items():
         if getattr(substitute, "is_tensor", False):
@@ -295,7 +297,7 @@ def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]
     except (StructureError, RecursionError, json.JSONDecodeError) as error:
         raise ConfigError(f"{path}: its metadata: {error}") from None
     except SafetensorError as error:
-        raise ConfigError(f"{path} is truncated or not a safetensors file ({error}); fetch it again") from None
+        raise ConfigError(f"{path} is truncated or not a safetensors file ({error}); download it again") from None
 
 
 def read_metadata(path: Path) -> dict[str, str]:
