@@ -46,14 +46,14 @@ class FinetuneTask(ABC, Generic[N]):
         )
         self.state = TrainingState(method, sgd, self.learning_rate, total, run_precision(spec), ranks)
         self._first_updates = FirstUpdatesCheck(feed.expected_images, ranks, method)
-        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last update
+        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last step
 
     @abstractmethod
     def learning_rate(self, step: int) -> float:
-        """Return the learning rate of an update, counted from 0."""
+        """Return the learning rate of a step, counted from 0."""
 
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
-        """Return the metrics that follow from the method's outputs in an update."""
+        """Return the metrics that follow from the method's outputs in a step."""
         return {}
 
     def feed(self, first: int) -> Iterator[Any]:
@@ -71,12 +71,12 @@ class FinetuneTask(ABC, Generic[N]):
         self.state.measures_next_gradient = True
 
     def brief_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics follow an update"
+        assert self._last is not None, "metrics are available only after a step"
         self._first_updates.check()
         return self.state.last_update_metrics(self._last[0])
 
     def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics follow an update"
+        assert self._last is not None, "metrics are available only after a step"
         metrics = self.brief_metrics()
         if "loss" not in metrics:  # the outputs have overflowed in float16
             return metrics

@@ -42,7 +42,7 @@ class NonFiniteFeaturesError(Diverged):
 
     def __init__(self, path: Path, images: int) -> None:
         super().__init__(0, {})
-        self.args = (f"the encoder gives {images} images features that are not finite: {path}",)
+        self.args = (f"the encoder's features are not finite for {images} images: {path}",)
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Draw a few images with their views, and with their nearest neighbours before and after a pretraining."""
+"""Draw a few images with their views, and with their nearest neighbours before and after pretraining."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def draw_neighbour_picture(
     tiles, (old_features, new_features) = _encode_images(spec, dataset, ranks, searched, (before, after))
     sections = {
         "Image": tiles[queries][:, None],
-        "Views in training": views,
+        "Training views": views,
         f"Nearest of {len(searched):,} images, before training": tiles[find_neighbours(old_features, queries)],
         "Nearest after training": tiles[find_neighbours(new_features, queries)],
     }
@@ -90,7 +90,7 @@ def lay_out_sections(sections: Mapping[str, Tensor]) -> Image.Image:
 def _load_first_views(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, transform_file: Path | None
 ) -> tuple[Integers, Tensor]:
-    """Return the numbers of the training's first images, and the views of them that the first update got, as tiles."""
+    """Return the indices of the first training images, and their views from the first step as tiles."""
     with closing(open_pretraining_feed(spec, dataset, ranks, transform_file, SHOWN_VIEWS)) as feed:
         (batch,) = feed.batches(0, 1)
     mean = torch.tensor(dataset.mean)[:, None, None]

@@ -45,12 +45,12 @@ class Observer(loop.Observer, Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class Run:
-    """An evaluation that is being executed; each of its processes has one.
+    """The context of an evaluation run, one per process.
 
     Attributes:
         style: how images are resized for the encoder.
         load_encoder: returns a new copy of the evaluated encoder.
-        train: executes the updates of a task that its last checkpoint lacks.
+        train: trains a task to the end, resuming from its last checkpoint.
         features_folder: where the features of the encoder are kept for all its evaluations.
         features_code: identifies the code that computes features.
 

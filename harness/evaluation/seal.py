@@ -56,7 +56,7 @@ class Seal:
         choice = self.read_choice()
         if choice is not None:
             if (choice["metric"], choice["candidates"]) != (selection.metric, list(selection.candidates)):
-                problem = f"{self._path} records a choice among other candidates ({choice['chosen']})"
+                problem = f"{self._path} records a choice among different candidates ({choice['chosen']})"
                 raise SealError(f"{problem}, so the test split stays closed; retire the run to choose again")
             return choice
         entry: dict[str, object] = {

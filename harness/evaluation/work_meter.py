@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 # images: images that pass through a network that is not being trained
-# updates: updates of a training, or fits of a classifier
+# updates: optimizer steps, or fits of a classifier
 # votes: images whose nearest neighbours are searched
 WorkKind = Literal["images", "updates", "votes"]
 KNOWN_AFTER_S = 3.0  # the speed of a kind of work counts as known once it has been timed for so long
@@ -44,7 +44,7 @@ class _Work:
 class WorkMeter:
     """Knows how much work of each kind a run has done, how much remains, and how fast each kind advances.
 
-    `on_change` is called whenever a phase has begun or advanced. `phase` is None while the run makes updates.
+    `on_change` is called whenever a phase has begun or advanced. `phase` is None while the run is training.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class WorkMeter:
         self._announce_change()
 
     def count_updates(self, done: int, total: int) -> None:
-        """Take note that `done` of `total` updates are finished, which ends a phase."""
+        """Record that `done` of `total` steps are finished, which ends a phase."""
         if self.phase is not None:
             self.phase = None
             self._kind = "updates"
@@ -90,12 +90,12 @@ class WorkMeter:
 
     @property
     def updates(self) -> int:
-        """Return the number of updates, or of fits, in the whole run."""
+        """Return the number of steps, or of fits, in the whole run."""
         return self._work["updates"].total
 
     @property
     def counts_images(self) -> bool:
-        """Whether the run has other work than updates."""
+        """Whether the run has work other than optimizer steps."""
         return bool(self._work["images"].total or self._work["votes"].total)
 
     @property

@@ -49,8 +49,8 @@ from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_
 from harness.training.loop import Diverged
 from harness.training.pretraining import Pretraining
 
-EARLY_UPDATES = 10  # a pretraining that diverges within so many updates probably has a mistake
-EARLY_ADVICE = "so early, this is probably a mistake: check optimizer.base_lr, and divisions or logarithms in the loss"
+EARLY_UPDATES = 10  # a pretraining run that diverges within this many steps probably has a mistake
+EARLY_ADVICE = "early divergence suggests a bug: check optimizer.base_lr, and divisions or logarithms in the loss"
 
 
 @dataclass(frozen=True)
@@ -86,7 +86,7 @@ class ActiveRun:
 
     @cached_property
     def ranks(self) -> Ranks:
-        """Return which part of each update this process computes."""
+        """Return which part of each batch this process computes."""
         return assign_ranks(self.training_spec, self.context)
 
     def start_training(self, task: loop.Task) -> loop.Training:
@@ -94,8 +94,8 @@ class ActiveRun:
         cadence = loop.Cadence(checkpoint_seconds=self.context.checkpoint_seconds)
         if isinstance(self.observer, SmokeTestObserver):
             self.observer.time_updates(task)
-            # Only the first and the last update are saved, and only the last is reported: in a pause between timed
-            # updates, the loader would fill its queues again.
+            # Only the first and the last step are saved, and only the last is reported: in a pause between timed
+            # steps, the loader would fill its queues again.
             cadence = replace(cadence, reports=1, checkpoint_share=1e-9)
         training = loop.Training(
             task,
@@ -105,12 +105,12 @@ class ActiveRun:
             ranks=self.ranks,
         )
         passes = self.training_spec.encoder_passes * self.training_spec.global_batch_size
-        # an update on cached features passes no image through the encoder, and takes roughly as long as one such pass
+        # a step on cached features passes no image through the encoder, and takes roughly as long as one such pass
         self.observer.meter.expect("updates", task.total, training.done, passes or 1, is_guess=not passes)
         return training
 
     def train(self, task: loop.Task) -> None:
-        """Execute all remaining updates of a task."""
+        """Run all remaining steps of a task."""
         try:
             if self.compiles and isinstance(task, Pretraining | FinetuneTask):
                 compile_networks(task.state)
@@ -123,7 +123,7 @@ class ActiveRun:
         diagnostics = {f"{self.spec.kind}.{name}": value for name, value in divergence.diagnostics.items()}
         finite = {name: value for name, value in diagnostics.items() if math.isfinite(value)}
         error = str(divergence)
-        if self.spec.is_pretraining and divergence.step <= EARLY_UPDATES:  # evaluations try high rates on purpose
+        if self.spec.is_pretraining and divergence.step <= EARLY_UPDATES:  # evaluations may diverge by design
             error += f"; {EARLY_ADVICE}"
         return replace(self.record, state="diverged", error=error, results=finite)
 
@@ -161,7 +161,7 @@ class ActiveRun:
         yield from caveats.describe_chosen_candidate(self.spec, record, self.runs)
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
         if record.state == "diverged" and self.spec.is_pretraining:
-            yield f"in a pretraining, {record.error}"
+            yield f"in a pretraining run, {record.error}"
         encoder = find_encoder_key(self.spec)
         if record.state == "done" and not self.spec.is_candidate and encoder:
             yield from caveats.describe_seen_images(self.dataset, encoder, self.runs, Path(self.context.data))

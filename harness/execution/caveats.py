@@ -22,19 +22,19 @@ def describe_copy(spec: RunSpec) -> Iterator[str]:
     name = spec.data.dataset
     difference = describe_copy_difference(name, spec.data.split_id)
     if difference:
-        yield f"{name} is a copy that is not the paper's split: {difference}"
+        yield f"{name} is a copy that differs from the paper's split: {difference}"
     elif find_copy(name, spec.data.split_id):
-        yield f"{name} is a copy with the original's numbers of images, but is not known to be the paper's split"
+        yield f"{name} is a copy with the original split sizes, but may differ from the paper's split"
 
 
 def describe_first_weights(spec: RunSpec, runs: RunsFolder) -> Iterator[str]:
-    """Yield the caveats of the encoder from which a pretraining continues."""
+    """Yield the caveats of the encoder that initialises a pretraining run."""
     if not isinstance(spec, PretrainSpec) or not spec.model.weights:
         return
     first = runs.read(run_key(spec.model.weights))
     if first is not None:
         for caveat in first.caveats:
-            yield f"for its first weights, {caveat}"
+            yield f"for the initial weights, {caveat}"
 
 
 def describe_chosen_candidate(spec: RunSpec, record: Record, runs: RunsFolder) -> Iterator[str]:
@@ -46,7 +46,7 @@ def describe_chosen_candidate(spec: RunSpec, record: Record, runs: RunsFolder) -
 
 
 def describe_skipped_updates(spec: RunSpec, reports: Sequence[Mapping[str, float]]) -> Iterator[str]:
-    """Yield the share of the updates that float16 has skipped, given all metrics that a run has reported.
+    """Yield the share of the steps that float16 has skipped, given all metrics that a run has reported.
 
     The share is rounded up to a whole percent, so that the many runs with a few overflows share one note.
     """
@@ -58,7 +58,7 @@ def describe_skipped_updates(spec: RunSpec, reports: Sequence[Mapping[str, float
     if skipped:
         percent = math.ceil(100 * skipped / last["updates"])
         training = "pretraining" if spec.is_pretraining else "evaluation"
-        yield f"float16 skipped up to {percent} % of the updates of the {training}, which overflowed"
+        yield f"float16 skipped up to {percent} % of the {training} steps because of overflow"
 
 
 def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datasets: Path) -> Iterator[str]:
@@ -66,13 +66,13 @@ def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datase
     for spec, record in _list_pretrainings(encoder, runs):
         if (spec.data.dataset, spec.data.split_id) == (tested.manifest.dataset, tested.manifest.split_id):
             continue
-        where = f"{spec.data.dataset}, on which it was pretrained"
+        where = f"the pretraining dataset {spec.data.dataset}"
         try:
             trained = open_dataset(spec.data.dataset, datasets)
             check_opened_dataset(trained, spec, record)
             seen = tested.count_test_images_in(trained, spec.training_split)
         except DataError:
-            yield f"the test images were not compared with {where}, because that was not at hand"
+            yield f"the test images were not compared with {where}, which was not available"
             continue
         if seen:
             total = tested.manifest.counts["test"]
@@ -80,7 +80,7 @@ def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datase
 
 
 def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record]]:
-    """Yield the pretrainings that led to an encoder, through imported copies of our runs and continued trainings."""
+    """Yield the pretraining runs that led to an encoder, following imported runs and initial weights."""
     key = encoder
     visited = set()  # the copy of an imported encoder names itself as its source
     while key and key not in visited:

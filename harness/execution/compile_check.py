@@ -56,7 +56,7 @@ CHECK_VERSION = 2  # raise it when the check compares more, so that older verdic
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
 EVALUATION_IMAGES = 8  # in a batch; those of a segmentation are large
 CLASSES = 10  # no classifier is compiled, so any number serves
-LEAST_UPDATES_IN_EPOCH = 16  # so that the compared updates from the middle of a training lie before its end
+LEAST_UPDATES_IN_EPOCH = 16  # so that the compared steps, taken mid-training, come before the end
 
 
 def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | None]:
@@ -126,7 +126,7 @@ def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
 
 def _verdict_file(spec: RunSpec, context: RunContext) -> Path:
     runs = Path(context.runs)
-    if context.smoke_test:  # its home lies in the real one, whose runs need the verdict too
+    if context.smoke_test:  # store the verdict in the parent results directory, whose runs need it too
         runs = runs.parents[1] / runs.name
     return RunsFolder(runs).check_file(COMPILE_CHECKS_FOLDER, _describe_check(spec, context))
 
@@ -136,7 +136,7 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
     path = _verdict_file(spec, context)
     if not shared_path_exists(path):
         device = device_name(torch.device(context.device))
-        return f"not compiled, and slower: the code is not checked on {device}; HARNESS_COMPILE=1 compiles it anyway"
+        return f"not compiled (slower): compiled code is unchecked on {device}; HARNESS_COMPILE=1 compiles anyway"
     try:
         differences = json.loads(path.read_text(encoding="utf-8"))["differences"]
     except (ValueError, KeyError, TypeError) as error:
@@ -145,7 +145,7 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
     if not faults:
         return None
     listed = ", ".join(f"{name} {difference:.2g}" for name, difference in faults.items())
-    return f"not compiled, and slower: compiled code differs from plain torch ({listed}); delete {path} to check again"
+    return f"not compiled (slower): compiled code differs from eager mode ({listed}); delete {path} to check again"
 
 
 def _compare(key: str, spec: RunSpec, context: RunContext) -> compilation.Differences:
@@ -211,7 +211,7 @@ def _draw_crops(images: int, height: int, width: int) -> Tensor:
 
 
 def _build_pretraining(key: str, spec: PretrainSpec, runs: RunsFolder, device: torch.device) -> TrainingState:
-    """Return the start of a pretraining with a small batch."""
+    """Return the initial state of a pretraining run with a small batch."""
     model = spec.model
     if spec.describe_backbone() is None:
         model = replace(model, encoder=SHALLOWER_RESNETS.get(model.encoder, model.encoder), width=1)
@@ -263,7 +263,7 @@ class _SquaredOutput(NetworkMethod[nn.Module]):
 
 
 def _build_finetuning(spec: EvaluationSpec, encoder: Encoder, device: torch.device) -> TrainingState:
-    """Return a training of the network that an evaluation builds around the encoder."""
+    """Return the training state for the network that an evaluation builds around the encoder."""
     network = import_runner(spec.kind).build_network(encoder, CLASSES)
     precision = run_precision(spec)
     method = _SquaredOutput(network.to(device, parameter_dtype(precision)))
@@ -273,7 +273,7 @@ def _build_finetuning(spec: EvaluationSpec, encoder: Encoder, device: torch.devi
 
 
 def _update_on_noise(spec: RunSpec, state: TrainingState, number: int) -> Tensor:
-    """Execute an update as in the middle of the training, where no schedule is at 0, and return its loss."""
+    """Run a mid-training step, where no schedule is at 0, and return its loss."""
     images = state.ranks.plan.microbatch
     device = state.ranks.device
     microbatch = _draw_noise(spec, images, number, device)

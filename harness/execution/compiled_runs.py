@@ -33,7 +33,7 @@ def list_runs_to_check(keys: Iterable[str], specs: Mapping[str, Spec]) -> list[s
 
 
 def describe_compiled_code(spec: RunSpec, encoder: Spec) -> dict[str, object]:
-    """Return the settings that determine which operations a run compiles; a pretraining is its own `encoder`."""
+    """Return the settings that determine which operations a run compiles; a pretraining run is its own `encoder`."""
     assert isinstance(encoder, EncoderSpec), "a run trains or evaluates an encoder"
     name, _, norm = encoder.architecture
     backbone = find_backbone(encoder)

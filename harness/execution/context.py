@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
 
-KILLED_FILE = "killed"  # the name of a file that exists once a rehearsal has killed one of its runs on purpose
+KILLED_FILE = "killed"  # the name of a file that exists once a smoke test has killed one of its runs on purpose
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -15,17 +15,17 @@ class RunContext:
     """The settings for executing a run, as simple values that can be sent to other processes.
 
     Attributes:
-        runs, data: the folder of all runs, and that of the prepared datasets.
+        runs, data: the folder of all runs, and the folder of prepared datasets.
         gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
         checkpoint_seconds: the least time between two checkpoints.
-        has_rivals: whether a search compares the run's kNN accuracy with that of others, to stop poor runs early.
-        evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
+        has_rivals: whether a search compares the run's kNN accuracy with other runs, to stop poor runs early.
+        evaluated_on: for pretraining runs, by key, the dataset with classes on which their encoder will be evaluated.
         snapshot_epochs: for pretraining runs, by key, the epochs after which the encoder is kept.
         compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
         scratch: the folder on the node's own disk to which datasets are copied; if empty, they are read from `data`.
-        recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
-        smoke_test: whether to use a small part of the data, interrupt pretrainings, and measure the time of an update.
-        smoke_test_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
+        recomputes: whether a pretraining run uses activation checkpointing in the encoder's blocks, which saves memory.
+        smoke_test: whether to use a small part of the data, interrupt pretraining runs, and measure the time of a step.
+        smoke_test_starts: for each training run of a smoke test, by key, the number of images used by earlier runs.
         silent_rank_s: the seconds after which processes stop waiting for one that does not answer; a process may be
             busy for minutes with compilation or scoring.
 

@@ -24,7 +24,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import load_last_state
 
-TRAIN_AGAIN = "run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
+TRAIN_AGAIN = "run `harness clean --retire {key} --reason damaged`; the next sweep will retrain it"
 
 
 def load_encoder(runs: RunsFolder, key: str, snapshot: Path | None = None) -> Encoder:
@@ -49,8 +49,8 @@ def load_encoder(runs: RunsFolder, key: str, snapshot: Path | None = None) -> En
         sha256 = record.output if record is not None else ""
     encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / ENCODER_FILE, remedy, sha256))
     if isinstance(spec, ImportedEncoderSpec) and spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
-        problem = f"the encoder {key} computes other features than when it was imported, perhaps by another package"
-        raise DataError(problem, "name its Python file again, which gives another encoder")
+        problem = f"the features of encoder {key} have changed since it was imported, perhaps after a package update"
+        raise DataError(problem, "pass its Python file again to import it as a new encoder")
     return encoder
 
 
@@ -75,7 +75,7 @@ def build_encoder(runs: RunsFolder, key: str) -> Encoder:
 
 
 def load_plain_method(runs: RunsFolder, key: str) -> Method:
-    """Return the method of a pretraining in its last state, for use outside the harness, with torch's batch norms."""
+    """Return a pretraining run's method in its final state, with torch's batch norms, for use outside the harness."""
     spec = read_spec(runs, key, PretrainSpec)
     state = load_last_state(runs.attempt_folder(key) / STATE_FILE, TRAIN_AGAIN.format(key=key))
     backbone = spec.describe_backbone()

@@ -72,7 +72,7 @@ def _share_time(unfinished: Sequence[ActiveRun]) -> None:
 
 def _describe_run(active: ActiveRun) -> Run:
     spec = active.spec
-    assert isinstance(spec, EvaluationSpec), "every run but a pretraining is an evaluation"
+    assert isinstance(spec, EvaluationSpec), "a run that is not a pretraining run is an evaluation run"
     return Run(
         dataset=active.dataset,
         style=spec.data.style,
@@ -124,7 +124,7 @@ def _choose(active: ActiveRun, spec: ChoiceSpec) -> Record:
         return _record_result(active, choose_and_test(spec, candidates, prepare_test, run.seal, run.ranks))
     except Diverged as divergence:
         selection = run.seal.read_choice() or {}
-        error = f"trained anew on {spec.retrain}, {selection.get('chosen')}: {divergence}"
+        error = f"retrained on {spec.retrain}, {selection.get('chosen')}: {divergence}"
         return replace(active.record, state="diverged", error=error, selection=selection)
 
 

@@ -27,7 +27,7 @@ from harness.specs.run_key import to_json_value
 from harness.tracking.records import RunsFolder, read_spec
 from harness.tracking.snapshots import Snapshot
 
-OUT_REMEDY = "name another file with --out"
+OUT_REMEDY = "choose another file with --out"
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
@@ -69,7 +69,7 @@ def export_encoder(
         torch.save(tensors, content)
         write_user_file(path, content.getvalue(), OUT_REMEDY)
         write_user_file(metadata_file(path), json.dumps(metadata, indent=1).encode(), OUT_REMEDY)
-    say(f"written: {path} ({shown}, of {origin})")
+    say(f"written: {path} ({shown}, from {origin})")
     if (metadata["mean"], metadata["std"]) != (IMAGENET_MEAN, IMAGENET_STD):
         say(f"normalise its input with mean {metadata['mean']} and std {metadata['std']}")
     return 0
@@ -86,7 +86,7 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         raise ConfigError(f"there is no run {key} in {runs.path} yet; `harness status` shows what is running")
     spec: Spec = read_spec(runs, key)
     if not isinstance(spec, EncoderSpec):
-        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {find_encoder_key(spec)}")
+        raise ConfigError(f"{key} is an evaluation; export the encoder it evaluates, {find_encoder_key(spec)}")
     encoder, width, norm = spec.architecture
     conventions = EncoderConventions.of(spec)
     built_by = {}
@@ -142,7 +142,7 @@ def load_encoder_tensors(runs: RunsFolder, key: str, snapshot: Snapshot | None) 
     if not trained.exists():
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
     tensors = load_tensors(
-        trained, f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
+        trained, f"run `harness clean --retire {key} --reason damaged`; the next sweep will retrain it"
     )
     return {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
 

@@ -38,7 +38,7 @@ def import_encoder(
     """Store the encoder in a file or folder as a finished run, describe it under `name`, and return this name.
 
     Without `name`, the encoder is named by its content. `commit` is the commit of the harness, which the record of the
-    run names. `reference` is what the user has typed, if that is not the path.
+    run names. `reference` is the argument as the user gave it, if that is not the path.
     """
     reference = reference or str(file)
     encoder, source = retry_read(lambda: read_encoder(file, options, reference), file)
@@ -85,7 +85,7 @@ def store_encoder(
     for note in encoder.notes:
         say(f"{reference}: {note}")
     if encoder.image_size is None:
-        say(f"{reference} does not say for which size of images it was made; {size} px is assumed (--image-size)")
+        say(f"{reference} does not specify its image size; {size} px is assumed (--image-size)")
     if name is not None:
         say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
     return described.stem

@@ -1,11 +1,11 @@
-"""The method check: try a custom method before its first training, in a few updates on noise.
+"""The method check: run a custom method for a few steps on noise before its first training run.
 
 A run key promises one result, however often the run is interrupted and however many processes work on it. A method
 breaks this promise without any error if it keeps something that no checkpoint holds, or if its `loss` changes a
-buffer that it uses. The updates run on the CPU, because only there do two equal computations always give the same bits.
+buffer that it uses. The steps run on the CPU, because only there are repeated computations always bit-identical.
 
 A method that fails on few images may be right, such as one that whitens its batch. It gets as many images as a CPU
-handles quickly. If that is still not the batch of the run, only its shapes are checked, and its first update decides.
+handles quickly. If that is still not the run's batch size, only its shapes are checked, and its first step decides.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 from harness.training.unsaved_values import digest_tensor, summarize_unsaved_values
 
-FEW_IMAGES = 4  # in each update, unless the method needs more
-MOST_PIXELS = 64 * 64 * 64  # in a view of all images of an update, if it needs more
-UPDATES_BEFORE_CHECKPOINT = 2  # one more update follows it
-LEAST_UPDATES_IN_EPOCH = 8  # so that the updates from the middle of a training lie before its end
-SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the updates of a ViT would take a minute
+FEW_IMAGES = 4  # per step, unless the method needs more
+MOST_PIXELS = 64 * 64 * 64  # per view, summed over the batch, if the method needs more images
+UPDATES_BEFORE_CHECKPOINT = 2  # one more step follows it
+LEAST_UPDATES_IN_EPOCH = 8  # so that the steps taken mid-training come before the end
+SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the steps of a ViT would take a minute
 SAME_LOSS = 1e-4  # the largest relative difference of two losses that counts as rounding
 NAMED_AT_MOST = 3  # values or parameters in a message
 # the causes of errors that more images would not mend; the errors that the harness raises itself have none
@@ -62,7 +62,7 @@ class _TooFewImagesError(Exception):
 def check_at_first_use(
     spec: PretrainSpec, file: Path, runs: RunsFolder, warn: Say, announce: Callable[[], None] = lambda: None
 ) -> None:
-    """Check a method unless the home says that it has passed; raise ConfigError in all processes if it fails.
+    """Check a method unless a pass is already recorded; raise ConfigError in all processes if it fails.
 
     The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate. `announce` is
     called before the method check begins, and `warn` if it cannot be made.
@@ -94,12 +94,12 @@ def check_at_first_use(
 
 
 def check_method(spec: PretrainSpec, file: Path, runs: RunsFolder, warn: Say) -> bool:
-    """Raise MethodRefusedError if a method is not fit for a training in one process; return whether it was checked."""
+    """Raise MethodRefusedError if a method fails the single-process check; return whether it was checked."""
     try:
         _check_on_small_images(spec, partial(_check_updates, spec, file, runs))
     except _TooFewImagesError as error:
         _check_shapes(spec, file, runs)
-        warn(f"could not check whether {file.name} resumes exactly, since {error}")
+        warn(f"could not check whether {file.name} resumes exactly, because {error}")
         return False
     return True
 
@@ -112,7 +112,7 @@ def check_shared_batch(spec: PretrainSpec, file: Path, runs: RunsFolder, warn: S
     try:
         _check_on_small_images(spec, partial(_check_halves, spec, file, runs))
     except _TooFewImagesError as error:
-        warn(f"could not check whether {file.name} lacks a `gather`, since {error}")
+        warn(f"could not check whether {file.name} lacks a `gather`, because {error}")
 
 
 def find_unused_settings(spec: PretrainSpec, file: Path, runs: RunsFolder, settings: Collection[str]) -> set[str]:
@@ -179,7 +179,7 @@ def _check_on_few_images(spec: PretrainSpec, size: int, check: Callable[[Pretrai
             failure = str(error)
         else:
             return
-    raise _TooFewImagesError(f"it fails on {most} images of noise ({failure})")
+    raise _TooFewImagesError(f"it fails on {most} noise images ({failure})")
 
 
 def _check_shapes(spec: PretrainSpec, file: Path, runs: RunsFolder) -> None:
@@ -216,7 +216,7 @@ def _check_updates(spec: PretrainSpec, file: Path, runs: RunsFolder, small: Pret
         resumed_loss = _update(resumed, small)
         differs = _summarize_result(resumed, resumed_loss) != _summarize_result(whole, whole_loss)
 
-    # A value that each update overwrites is equal again by now. Any other, such as a counter, may matter much later.
+    # A value that each step overwrites is equal again by now. Any other, such as a counter, may matter much later.
     causes = _list_differences(
         summarize_unsaved_values(whole.method, file), summarize_unsaved_values(resumed.method, file)
     )
@@ -224,12 +224,12 @@ def _check_updates(spec: PretrainSpec, file: Path, runs: RunsFolder, small: Pret
         causes = lost
     name = whole.method.name
     if causes:
-        effect = "gives other numbers" if differs else "may give other numbers"
-        problem = f"{name} {effect} after an interruption, because no checkpoint holds {_list_some(causes)}"
+        effect = "gives different results" if differs else "may give different results"
+        problem = f"{name} {effect} after an interruption, because checkpoints do not include {_list_some(causes)}"
         raise MethodRefusedError(problem, STATE_REMEDY)
     if differs:
-        problem = f"{name} gives other numbers when an update is repeated from a checkpoint"
-        raise MethodRefusedError(problem, "use no clock, no file and no other random numbers than those of torch")
+        problem = f"{name} gives different results when a step is repeated from a checkpoint"
+        raise MethodRefusedError(problem, "do not use the clock, files, or random number generators other than torch's")
     _check_loss_changes_no_buffer(whole, resumed, small)
 
 
@@ -263,7 +263,8 @@ def _check_halves(spec: PretrainSpec, file: Path, runs: RunsFolder, small: Pretr
     if not is_same(expected):
         raise MethodRefusedError(
             f"the `loss` of {method.name} depends on the number of processes, each of which sees a part of the batch",
-            "return a mean over images, reach others by `self.gather` and `self.offset`, or set HARNESS_DEVICES=1",
+            "return a mean over images, use `self.gather` and `self.offset` for the full batch, or set "
+            "HARNESS_DEVICES=1",
         )
 
 
@@ -297,7 +298,7 @@ def _simulate_loss(method: Method, views: tuple[Tensor, ...], shares: Tensor) ->
 
 def _build_small_state(spec: PretrainSpec, small: PretrainSpec, file: Path, runs: RunsFolder) -> TrainingState:
     """Execute the method's file anew, as a resumed run does, and return the start of the training that is checked."""
-    # the schedules keep the run's number of updates, although each update has fewer images
+    # the schedules keep the run's number of steps, although each step has fewer images
     images = small.global_batch_size * max(spec.images // spec.global_batch_size, LEAST_UPDATES_IN_EPOCH)
     classes = dataset_facts(spec.data.dataset).classes
     ranks = Ranks(BatchPlan(small.global_batch_size, small.global_batch_size))
@@ -305,7 +306,7 @@ def _build_small_state(spec: PretrainSpec, small: PretrainSpec, file: Path, runs
 
 
 def _shrink(spec: PretrainSpec, size: int, images: int) -> PretrainSpec:
-    """Return the training with so many images of this size in an update, in a precision that a CPU computes quickly."""
+    """Return the spec with this batch size and image size, in a precision that is fast on a CPU."""
     return replace(
         spec,
         data=replace(spec.data, image_size=size),
@@ -327,13 +328,13 @@ def _deterministic_algorithms() -> Iterator[None]:
 
 
 def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
-    """Return noise in place of the views of the next update."""
+    """Return noise in place of the views of the next step."""
     sizes = [size for _, size in spec.sized_views()]
     return draw_noise_views(sizes, spec.global_batch_size, state.step, CPU, parameter_dtype(spec.precision))
 
 
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
-    """Execute the next update on noise, and return its loss."""
+    """Run the next step on noise, and return its loss."""
     seed_random_layers(spec.seed, state.step, 0)
     return train_step(state, [_draw_views(state, spec)])[0]
 
@@ -352,12 +353,12 @@ def _check_loss_changes_no_buffer(state: TrainingState, twin: TrainingState, spe
         names = _list_some([f"`self.{name}`" for name in changed])
         raise MethodRefusedError(
             f"the `loss` of {state.method.name} changes {names}, so its results would depend on the number of GPUs",
-            "return what is needed beside the loss, and change buffers in `after_update`, from `self.collect(name)`",
+            "return the values you need with the loss, and change buffers in `after_update` using `self.collect(name)`",
         )
 
 
 def _uses_buffers(state: TrainingState, twin: TrainingState, spec: PretrainSpec, names: list[str]) -> bool:
-    """Return whether an update depends on these buffers; running statistics may serve only in eval mode."""
+    """Return whether a step depends on these buffers; running statistics may serve only in eval mode."""
     for name in names:
         buffer = twin.method.get_buffer(name)
         if not buffer.is_floating_point():  # a counter may matter much later
@@ -390,12 +391,12 @@ def _check_gradients(state: TrainingState, reached: set[nn.Parameter]) -> None:
         names = _list_some([f"`self.{name}`" for name in missed])
         raise MethodRefusedError(
             f"no gradient of the loss of {state.method.name} reaches {names}",
-            "look for a `detach` or an unused layer, or call `requires_grad_(False)` for what is not to be trained",
+            "look for a `detach` or an unused layer, or call `requires_grad_(False)` on frozen parameters",
         )
 
 
 def _load_checkpoint(state: TrainingState, checkpoint: io.BytesIO) -> None:
-    """Resume a training; raise MethodRefusedError if the method cannot load what it has saved."""
+    """Resume a training run; raise MethodRefusedError if the method cannot load what it has saved."""
     checkpoint.seek(0)
     try:
         state.load_state_dict(torch.load(checkpoint, weights_only=True))

@@ -1,4 +1,4 @@
-"""Execute a pretraining: train an encoder with its method, evaluate it meanwhile, and save both."""
+"""Run pretraining: train an encoder with its method, evaluate it online, and save the encoder and the method."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ class OnlineEvaluation:
         labelled = run.dataset if can_measure_knn(run.dataset) else self._open_evaluated_dataset()
         if labelled and can_measure_knn(labelled):
             times = KNN_MEASUREMENTS
-            if not run.context.has_rivals:  # a search compares its runs at a fixed share of their updates
+            if not run.context.has_rivals:  # a search compares its runs at a fixed share of their steps
                 times = min(times, max(2, spec.schedule.epochs // EPOCHS_PER_KNN))
             self.knn = OnlineKnn(build_online_knn(spec, labelled, run.ranks, run.observer.note), times)
 
@@ -167,19 +167,19 @@ class OnlineEvaluation:
         # the processes measure together, so all of them must do without it if one has to
         problems = [text for text in gather_objects(problem) if text]
         if problems:
-            run.observer.note(f"the training goes on without kNN accuracy on {name}: {problems[0]}")
+            run.observer.note(f"training continues without kNN accuracy on {name}: {problems[0]}")
             return None
         return dataset
 
     def observe_start(self, method: Method) -> None:
-        """Observe the encoder as it is built, before an update or a checkpoint changes it."""
+        """Observe the encoder as it is built, before a step or a checkpoint changes it."""
         if self._draws:
             self._initial_weights = {name: tensor.cpu().clone() for name, tensor in method.encoder.state_dict().items()}
         if not method.uses_labels:
             self._report_initial_knn(method.encoder)
 
     def _report_initial_knn(self, encoder: Encoder) -> None:
-        """Report the accuracy of the newly built encoder at update 0, unless the run has reported before."""
+        """Report the accuracy of the newly built encoder at step 0, unless the run has reported before."""
         observer = self._run.observer
         if self.knn is None or broadcast_from_rank0(observer.has_reported):
             return

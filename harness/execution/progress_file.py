@@ -30,12 +30,12 @@ class RunProgress:
     run, and `companions_s` as the time of the runs that are trained together with it.
 
     Attributes:
-        steady_updates_per_s: the speed since the first update, which includes compilation; None until it is known.
+        steady_updates_per_s: the speed since the first step, which includes compilation; None until it is known.
         loss: the last loss that the run has reported, if any.
-        share: the finished part of all work, in a run that also passes over images; `done` and `total` count updates.
+        share: the finished part of all work, in a run that also passes over images; `done` and `total` count steps.
         left_s: the seconds that such a run still needs for all its phases; None until its speed is known.
-        phase: the pass over images at which the run is; None while it makes updates.
-        diagnosis: whether a pretraining is learning; None before its first report, and for other runs.
+        phase: the pass over images at which the run is; None while it is training.
+        diagnosis: whether a pretraining run is learning; None before its first report, and for other runs.
 
     """
 

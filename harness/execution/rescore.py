@@ -41,7 +41,7 @@ def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
     classifier.load_state_dict(_read_classifier(folder, TRAIN_AGAIN.format(key=record.key)))
     network = nn.Sequential(encoder, classifier).to(ranks.device, parameter_dtype(spec.precision))
     rescored = add_test_scores(drop_classifier_scores(record), spec, network, dataset, ranks)
-    note = f"its classifier was scored again on the present test split, at commit {context.commit}"
+    note = f"the classifier was re-evaluated on the current test split, at commit {context.commit}"
     rescored = replace(rescored, notes=(*record.notes, note))
 
     present = runs.read(record.key)
@@ -53,6 +53,6 @@ def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
 def _read_classifier(folder: Path, remedy: str) -> dict[str, torch.Tensor]:
     """Return the weights of the linear layer; a supervised run of version 0.4 has them only in its last state."""
     if shared_path_exists(folder / CLASSIFIER_FILE):
-        return load_tensors(folder / CLASSIFIER_FILE, f"delete it to go on without it, or {remedy}")
+        return load_tensors(folder / CLASSIFIER_FILE, f"delete it to continue without it, or {remedy}")
     method = load_last_state(folder / STATE_FILE, remedy).method
     return {name: method[f"{SUPERVISED_LAYER}.{name}"] for name in ("weight", "bias")}

@@ -50,14 +50,14 @@ class DiskFullError(RuntimeError):
 def execute_run(
     key: str, context: RunContext, companions: Sequence[str] = (), stop_requested: Callable[[], bool] = never_stop
 ) -> Record:
-    """Execute the run `key` to its end, starting from its last checkpoint if there is one, and return its record.
+    """Complete the run `key`, starting from its last checkpoint if there is one, and return its record.
 
     Every process that works on the run calls this function, but only the first process writes files other than the
     log. `companions` are the keys of linear evaluations that use the same image features as this run, and are trained
-    together with it if possible. Of a finished pretraining, only outdated test scores are computed again.
+    together with it if possible. For a finished pretraining run, only outdated test scores are computed again.
 
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
-    which is asked after every update. A stop does not change the run's record, and the run can be resumed.
+    which is asked after every step. A stop does not change the run's record, and the run can be resumed.
     """
     _, rank = world_and_rank()
     log = RunLog(RunsFolder(Path(context.runs)).log_file(key), rank)
@@ -165,7 +165,7 @@ def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> It
 
 @contextmanager
 def _explain_out_of_memory(run: ActiveRun) -> Iterator[None]:
-    """Raise DeviceFullError if the GPU is full outside an update: in compilation, augmentation or scoring."""
+    """Raise DeviceFullError if the GPU is full outside a step: in compilation, augmentation or scoring."""
     try:
         yield
     except torch.OutOfMemoryError as error:
@@ -190,7 +190,7 @@ def _blame_custom_code(runs: RunsFolder) -> Iterator[None]:
 
 
 def _disk_full_error(runs: RunsFolder) -> DiskFullError:
-    return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
+    return DiskFullError(f"no space is left for {runs.path}; free some, then repeat the command to resume")
 
 
 def _record_failure(attempt: Attempt, error: Exception) -> None:
@@ -205,8 +205,8 @@ def _start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], b
     """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
 
     A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
-    on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
-    features of earlier updates are not computed again.
+    on it. Two runs can be trained together only if their last checkpoints are from the same step, because the
+    features of earlier steps are not computed again.
     """
     if not broadcast_from_rank0(lambda: _can_accompany(leader, key)):
         return None
@@ -230,7 +230,7 @@ def _can_accompany(leader: ActiveRun, key: str) -> bool:
 
 
 def _resume_step(folder: Path) -> int:
-    """Return the number of the update from which a run would continue."""
+    """Return the number of the step from which a run would continue."""
     # the run warns of a damaged checkpoint itself when it continues
     saved = Checkpoints(folder / CHECKPOINTS_FOLDER, warn=lambda _: None).latest()
     return 0 if saved is None else saved[0]

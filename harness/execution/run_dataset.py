@@ -52,7 +52,7 @@ def check_opened_dataset(dataset: Dataset, spec: RunSpec, record: Record) -> Non
         planned = getattr(spec.data, name)
         if actual != planned:
             problem = f"{dataset.folder} is not the dataset for which this run was planned"
-            remedy = "prepare the earlier images again, or plan the run again for the present ones"
+            remedy = "prepare the earlier images again, or plan the run again for the current images"
             raise DataError(f"{problem}: its {name} is {actual}, not {planned}", remedy)
     _check_digests(dataset.folder, dataset_digests(vars(dataset.manifest)), record)
 
@@ -67,7 +67,7 @@ def check_dataset_unchanged(datasets: Path, spec: RunSpec, record: Record) -> No
 def _check_digests(folder: Path, digests: dict[str, str], record: Record) -> None:
     if digests.keys().isdisjoint(record.inputs) or inputs_differ(record.inputs, digests):
         remedy = "repeat the command to use the dataset as it is now"
-        raise DataError(f"{folder} was prepared again after this run had begun", remedy)
+        raise DataError(f"{folder} was prepared again after this run started", remedy)
 
 
 # Copies on the node's own disk
@@ -119,7 +119,7 @@ class LocalCopies:
                 self._read_paths[file] = self._ensure_copy(file)
             except (NoCopyError, OSError) as error:
                 on = f"HARNESS_SCRATCH={self._scratch} on {socket.gethostname()}"
-                self._observer.note(f"{file} is read from its original place, not from {on}: {error}")
+                self._observer.note(f"{file} is read from its original location, not from {on}: {error}")
                 self._read_paths[file] = file
         return self._read_paths[file]
 
@@ -219,7 +219,7 @@ def _private_folder(scratch: Path) -> Path:
         created = Path(tempfile.mkdtemp(prefix=prefix, dir=scratch))
         if not _is_private(created):
             created.rmdir()
-            raise NoCopyError("new folders there are open to other users")
+            raise NoCopyError("new folders there are accessible to other users")
     folders = list_folders()
     if not folders:
         raise NoCopyError("its folders cannot be listed")

@@ -1,4 +1,4 @@
-"""Write the metrics and progress of a run to its folder, and tell it when to stop; in a rehearsal, time it too."""
+"""Write the metrics and progress of a run to its folder, and tell it when to stop; in a smoke test, time it too."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from harness.training.distributed import world_and_rank
 from harness.training.loop import Task, TrainingProgress
 
 FILE_INTERVAL_S = 1.0
-# the speed of a run counts as known after this many seconds and updates, not counting its first update
+# the speed of a run counts as known after this many seconds and steps, not counting its first step
 STEADY_AFTER_S = 10.0
 STEADY_AFTER_UPDATES = 10
 
@@ -193,7 +193,7 @@ class RunObserver:
 
     @property
     def first_update_s(self) -> float:
-        """Return the seconds from the start of the run to the end of its first update, including compilation."""
+        """Return the seconds from the start of the run to the end of its first step, including compilation."""
         return (self._first_update_at or time.monotonic()) - self._began_at
 
 
@@ -202,14 +202,14 @@ class CheckpointLostError(RuntimeError):
 
 
 class SmokeTestObserver(RunObserver):
-    """Measures how long the updates of a run take in a rehearsal.
+    """Measures how long the steps of a run take in a smoke test.
 
     If `interrupts` is true, the observer also interrupts the run once, after its first checkpoint. The first such run
-    of a rehearsal is killed, as if its node had failed. The others are asked to stop if they have one worker, which
-    resumes in the same process. Those with several workers go on, because starting the workers again takes minutes.
+    of a smoke test is killed, as if its node had failed. The others are asked to stop if they have one worker, which
+    resumes in the same process. Runs with several workers continue, because starting the workers again takes minutes.
 
     Attributes:
-        mean_durations: The seconds that a timed update took (`update_s`) and waited for images (`stalled_s`).
+        mean_durations: The seconds that a timed step took (`update_s`) and waited for images (`stalled_s`).
 
     """
 
@@ -223,14 +223,14 @@ class SmokeTestObserver(RunObserver):
         super().__init__(folder, guard, stop_requested)
         self._interrupts = interrupts
         self._interrupted = folder.parent / "interrupted"  # in the folder of the run
-        self._killed = folder.parents[2] / KILLED_FILE  # in the folder of the rehearsal
+        self._killed = folder.parents[2] / KILLED_FILE  # in the smoke test's folder
         self._task: Task | None = None
         self._timed_since = 0.0
         self._has_updated = False
         self.mean_durations: dict[str, float] = {}
 
     def time_updates(self, task: Task) -> None:
-        """Time the updates of this task, which is about to start."""
+        """Time the steps of this task, which is about to start."""
         self._task = task
 
     def resumed(self, step: int) -> None:
@@ -241,11 +241,11 @@ class SmokeTestObserver(RunObserver):
             raise CheckpointLostError(f"the run {problem}; HARNESS_HOME must be the same folder on every node")
 
     def progress(self, progress: TrainingProgress) -> None:
-        """Read the clock before the first and after the last timed update.
+        """Read the clock before the first and after the last timed step.
 
-        The timed updates end before an image is read again, and before the report of the last update. The first half
-        of the updates up to there is not timed: while the first one compiles, the loader prepares up to six batches,
-        and no update waits for images until this lead is used up.
+        The timed steps end before an image is read again, and before the report of the last step. The first half
+        of the steps up to there is not timed: while the first one compiles, the loader prepares up to six batches,
+        and no step waits for images until this lead is used up.
         """
         super().progress(progress)
         self._has_updated = True
@@ -266,7 +266,7 @@ class SmokeTestObserver(RunObserver):
     def stopping(self) -> bool:
         """Interrupt the run if it is time to do so.
 
-        This method is called between two updates, after a checkpoint has been written if one was due. It is also called
+        This method is called between two steps, after a checkpoint has been written if one was due. It is also called
         while a dataset is copied to the node, when there is no checkpoint yet from which the run could resume.
         """
         if self._interrupts and self._has_updated:
@@ -282,7 +282,7 @@ class SmokeTestObserver(RunObserver):
         return super().stopping()
 
     def _claim_kill(self) -> bool:
-        """Return True for exactly one run of a rehearsal."""
+        """Return True for exactly one run of a smoke test."""
         try:
             self._killed.touch(exist_ok=False)
         except FileExistsError:

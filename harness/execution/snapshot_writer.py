@@ -50,7 +50,9 @@ class SnapshotWriter:
                 snapshot_file(self._attempt, epoch).unlink()
         passed = [epoch for step, epoch in self._epochs_by_step.items() if step <= resumed_at]
         if missed := [epoch for epoch in passed if epoch not in inherited]:
-            self._note(f"no snapshot of epoch {join_words(missed)}: it was requested after the run had passed it")
+            self._note(
+                f"no snapshot of epoch {join_words(missed)}: it was requested after the run had passed that epoch"
+            )
 
 
 def _read_request(file: Path) -> tuple[int, ...]:

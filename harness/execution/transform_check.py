@@ -1,4 +1,4 @@
-"""Try a custom transform on a few images before a training: its views, its random numbers and its normalisation."""
+"""Try a custom transform on a few images before training: its views, its random numbers and its normalisation."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _check_repeatable(transform: CustomTransform, image: Image.Image) -> None:
             raise CustomCodeError(f"{transform.path}: the transform returns NaN or infinity", "check its divisions")
         if not all(map(torch.equal, first, second)):
             raise CustomCodeError(
-                f"{transform.path}: the transform gives other views for the same seed, so a run could not be resumed",
+                f"{transform.path}: the transform gives different views for the same seed, so a run cannot be resumed",
                 "keep no state between calls, and draw from the global generators of torch, numpy or `random`",
             )
 

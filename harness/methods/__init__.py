@@ -1,6 +1,6 @@
-"""The methods that pretrain an encoder, one in each file. Start with byol.py.
+"""Pretraining methods, one per file. Start with byol.py.
 
-The names below are what the file of a custom method usually needs; docs/methods.md explains them.
+This module exports what a custom method usually needs; docs/methods.md explains them.
 """
 
 from harness.methods.base import Method, ParameterGroup

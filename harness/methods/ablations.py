@@ -1,7 +1,7 @@
 """The ablations of BYOL that use no negatives: other targets and predictors, and other normalisations in the loss.
 
 These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT and a custom loss have the same choice
-of networks, and replace only `compare`.
+of networks, and override only `compare`.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ SINGULAR_VALUE_CUTOFF = 1e-5
 
 
 class Ablation(Method):
-    """BYOL with the predictor, the target and the normalisation that the spec's objective chooses.
+    """BYOL with the predictor, the target and the normalisation set by `spec.objective`.
 
     `objective.target` says where the target projections come from:
 
-    ema            a moving average of the online network, as in BYOL
+    ema            an exponential moving average (EMA) of the online network, as in BYOL
     constant       a network that keeps its initial weights
     stop_gradient  the online projections without their gradient, which needs no second network
     online         the online projections with their gradient
@@ -157,7 +157,7 @@ def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Ten
 
 @torch.no_grad()
 def fit_optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
-    """Return the smallest matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
+    """Return the minimum-norm matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
 
     If Z^T Z is invertible, Q is (Z^T Z)^-1 Z^T Z'. Q is computed in float64 from the singular values of Z, because
     computing Z^T Z would lose precision.

@@ -1,4 +1,4 @@
-"""Define a method: it owns its networks, and says what its loss is and what happens after an update."""
+"""The base class for methods: a method holds its networks, defines the loss, and has a hook after each step."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from torch import Tensor, nn
 from harness.models.encoder import Encoder
 from harness.models.norm import ViewsInBatch
 
-# tensors with one row for each image, for the metrics and for `after_update`; they pass no gradient
+# detached tensors with one row per image, used by the metrics and by `after_update`
 Outputs = dict[str, Tensor]
 
 
 def gather_in_one_process(tensor: Tensor) -> Tensor:
-    """Return `tensor`, which already holds all images if no other process shares its batch statistics."""
+    """Return `tensor` unchanged: the default `gather`, for a process that shares batch statistics with no other."""
     return tensor
 
 
 @dataclass(frozen=True, kw_only=True)
 class ParameterGroup:
-    """How the optimizer treats a part of a method.
+    """Optimizer options for a submodule of a method.
 
     Attributes:
-        multiplier: a factor on the learning rate; with 0, the part is not trained.
-        decays: whether its weights get weight decay and the scaling of LARS; if not, they are treated like biases.
-        constant_rate: whether its learning rate stays at the peak, without warm-up and decay.
+        multiplier: the learning rate multiplier; 0 freezes the submodule.
+        decays: whether its weights get weight decay and LARS adaptation; if not, they are treated like biases.
+        constant_rate: whether its learning rate stays at the peak, without warm-up or cosine decay.
 
     """
 
@@ -41,24 +41,24 @@ class ParameterGroup:
 
 
 class Method(nn.Module):
-    """A way to train networks, which `train_step` in harness/training/step.py executes.
+    """Base class for training methods, called by `train_step` in harness/training/step.py.
 
     A method is a torch module. Its parameters are trained if they require a gradient, and a checkpoint holds all its
-    parameters and buffers. Parts that are named `projector` or `predictor` get the optimizer's multiplier of that name.
+    parameters and buffers. Submodules named `projector` or `predictor` get the matching learning rate multiplier.
 
-    A method is written for one process and one precision. `TrainingState` sets up everything else around it.
+    Write a method as if for a single process: `TrainingState` sets up distributed training and mixed precision.
 
     Attributes:
         views: the number of augmented views of each image that `loss` gets.
         uses_labels: whether `loss` gets the labels after the views.
         gather: concatenates a tensor over the processes that share batch statistics, and passes gradients back.
         offset: the position of this process's images in the result of `gather`.
-        gather_all: concatenates a tensor over all processes, also those that do not share batch statistics.
-        outputs: what `loss` has returned beside the loss, for this process's images of the last update.
-        step, total: the number of the current update, counted from 0, and the number of all updates.
-        parameter_groups: how the optimizer treats parts of the method, by names such as `online.projector`.
-        autocast: returns the context in which networks compute; losses are computed outside of it.
-        joins_views: whether `run_network` passes views of one size in one batch; each keeps its own batch statistics.
+        gather_all: concatenates a tensor over all processes, whether or not they share batch statistics.
+        outputs: the extra outputs of `loss` for this process's images in the last step.
+        step, total: the current optimizer step, counted from 0, and the total number of steps.
+        parameter_groups: optimizer options for submodules, keyed by names such as `online.projector`.
+        autocast: returns the mixed-precision context for forward passes; losses are computed outside of it.
+        joins_views: whether `run_network` concatenates views of equal size; batch statistics stay per view.
         views_in_batch: tells the batch norms how many views such a batch has.
 
     """
@@ -81,26 +81,26 @@ class Method(nn.Module):
         self.views_in_batch = ViewsInBatch()
 
     def loss(self, *args: Any, **kwargs: Any) -> tuple[Tensor, Outputs]:
-        """Return the mean loss of images that share batch statistics, and the outputs from which metrics follow."""
+        """Return the mean loss over images that share batch statistics, and a dict of outputs for the metrics."""
         raise NotImplementedError(f"{self.name} defines no loss")
 
     def after_update(self, step: int, total: int) -> None:
-        """Change what is not trained by gradients, after the optimizer's step number `step` of `total`, from 0."""
+        """Update state such as an EMA or a queue. Called after optimizer step `step` of `total`, counted from 0."""
 
     def mean_over_all(self, tensor: Tensor) -> Tensor:
         """Return `gather(tensor).mean(0)`, with its gradient, but send only one row for each process."""
         return self.gather(tensor.mean(0, keepdim=True)).mean(0)
 
     def collect(self, name: str) -> Tensor:
-        """Return the output `name` of `loss` for all images of the update, in their order; for use in `after_update`.
+        """Return the output `name` of `loss` for all images of the step, in order; for use in `after_update`.
 
-        `loss` is called once for each micro-batch, and must therefore change nothing. A queue or a
-        centre that is changed from this tensor is the same in all processes, whatever their number.
+        `loss` is called once for each micro-batch, and must therefore not modify any state. A queue or centre updated
+        from this tensor is identical in all processes, for any number of processes.
         """
         return self.gather_all(self.outputs[name])
 
     def metrics(self) -> dict[str, float]:
-        """Return the numbers that the method adds to the learning curves."""
+        """Return extra metrics to log."""
         return {}
 
     def loss_range(self) -> tuple[float, float]:
@@ -109,7 +109,7 @@ class Method(nn.Module):
 
     @property
     def encoder(self) -> Encoder:
-        """The encoder that is evaluated after the training: the part of this name, or else the method's first one."""
+        """The encoder to evaluate after training: the submodule named `encoder`, or else the first encoder found."""
         owner = self._modules.get("encoder")
         if owner is None:
             owner = self

@@ -1,8 +1,9 @@
 """Bootstrap Your Own Latent (Grill et al. 2020, Algorithm 1).
 
-An online network learns to predict, from one augmented view of an image, what a target network makes of another view.
-The target network is a moving average of the online network. For each batch, `train_step` in harness/training/step.py
-calls `loss`, lets the optimizer change the online network and the predictor, and then calls `after_update`.
+An online network learns to predict, from one augmented view of an image, a target network's projection of another view.
+The target network is an exponential moving average (EMA) of the online network. For each batch, `train_step` in
+harness/training/step.py calls `loss`, takes an optimizer step on the online network and the predictor, and then calls
+`after_update`.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from harness.models.encoder import Encoder
 from harness.models.heads import EncoderWithProjector, build_predictor, build_resnet
 from harness.specs.pretraining import ModelSpec, PretrainSpec
 
-# as in the released code, a shorter vector is divided by a constant instead of its length, so that 0 stays 0
+# lower bound on the squared norm, as in the reference implementation, so that a zero vector stays zero
 MIN_SQUARED_LENGTH = 1e-12
 
 
 class BYOL(Method):
-    """BYOL as in Algorithm 1; the paper's changes to it are in ablations.py and simclr.py."""
+    """BYOL as in Algorithm 1; the paper's ablations are in ablations.py and simclr.py."""
 
     views = 2
 
@@ -39,8 +40,8 @@ class BYOL(Method):
     def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
         """Predict the target projection t of each view from the online projection z of the other view.
 
-        `run_network` applies a network to each view, with batch statistics of that view alone. The dictionary beside
-        the loss is only for the learning curves.
+        `run_network` applies a network to each view, with separate batch statistics per view. The returned dictionary
+        is used only for logging.
         """
         (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)  # y = f(view), z = g(y)
         p1, p2 = self.run_network(self.predictor, z1, z2)
@@ -50,14 +51,14 @@ class BYOL(Method):
         return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}
 
     def after_update(self, step: int, total: int) -> None:
-        """Move the target network towards the online network, which the optimizer has just changed."""
+        """Apply the EMA update to the target network after the optimizer step."""
         self.target.follow(self.online, cosine_tau(step, total, self.tau_base))
 
     def metrics(self) -> dict[str, float]:
         return self.target.metrics()
 
     def loss_range(self) -> tuple[float, float]:
-        """Return the bounds of the sum of two regression losses; a run that leaves them has a mistake."""
+        """Return the bounds of the sum of two regression losses; a value outside them indicates a bug."""
         return 0.0, 8.0
 
 
@@ -67,17 +68,17 @@ def regression_loss(p: Tensor, t: Tensor) -> Tensor:
 
 
 def l2_normalize(x: Tensor) -> Tensor:
-    """Divide every row by its length."""
+    """Divide every row by its L2 norm."""
     return x * torch.rsqrt(x.square().sum(1, keepdim=True).clamp_min(MIN_SQUARED_LENGTH))
 
 
 def cosine_tau(step: int, total: int, tau_base: float) -> float:
-    """Return the decay rate for update k of K, which rises to 1: tau = 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2."""
+    """Return the EMA decay at step k of K, which rises to 1: tau = 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2."""
     return 1 - (1 - tau_base) * (math.cos(math.pi * min(step / total, 1)) + 1) / 2
 
 
 def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwork:
-    """Build the target network, with the weights of the online network or with random ones of its own."""
+    """Build the target network, either as a copy of the online network or with independent random weights."""
     if model.target_start == "copy":
         return TargetNetwork(online)
     encoder = copy.deepcopy(online.encoder)  # the copy normalises its input like the online encoder
@@ -86,13 +87,13 @@ def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwor
 
 
 class MovingAverage(nn.Module):
-    """A copy of any online network that gets no gradient; it has its own batch statistics and running statistics."""
+    """An EMA copy of an online network. It gets no gradient and keeps separate batch norm statistics."""
 
     def __init__(self, online: nn.Module) -> None:
         super().__init__()
         self.network = copy.deepcopy(online).requires_grad_(False)
         self.updates = 0  # how often `follow` was called
-        self.tau: float | None = None  # the decay rate of the last call
+        self.tau: float | None = None  # the EMA decay used in the last call
 
     def forward(self, view: Tensor) -> Any:
         return self.network(view)
@@ -105,23 +106,23 @@ class MovingAverage(nn.Module):
         self.tau = tau
 
     def metrics(self) -> dict[str, float]:
-        """Return the number of updates of the moving average, and the decay rate of the last one."""
+        """Return the number of EMA updates and the latest tau."""
         metrics = {"ema_updates": float(self.updates)}
         if self.tau is not None:
             metrics["tau"] = self.tau
         return metrics
 
     def get_extra_state(self) -> Tensor:
-        """Return what torch adds to the weights in a checkpoint."""
+        """Return the EMA update count, to be saved in the state dict."""
         return torch.tensor(self.updates, device="cpu")
 
     def set_extra_state(self, state: Tensor) -> None:
-        """Restore what `get_extra_state` has returned."""
+        """Restore the EMA update count."""
         self.updates = int(state)
 
 
 class TargetNetwork(MovingAverage):
-    """The moving average of encoder and projector, which returns only the projections."""
+    """The EMA of the encoder and projector. It returns only the projections."""
 
     def forward(self, view: Tensor) -> Any:
         return self.network(view)[1]

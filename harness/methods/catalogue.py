@@ -1,4 +1,4 @@
-"""Choose the method that the spec of a pretraining describes."""
+"""Build the method that a pretraining spec describes."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 def build_method(
     spec: PretrainSpec, classes: int, method_file: Path | None = None, encoder: Encoder | None = None
 ) -> Method:
-    """Create a method with initial weights from torch's random numbers; only a custom method needs `method_file`.
+    """Create a method initialised from torch's global RNG; only a custom method needs `method_file`.
 
-    Without `encoder`, the method gets the ResNet that the spec names, whose weights are drawn before all others.
+    Without `encoder`, the method gets the ResNet that the spec names, which is initialised first.
     """
     if encoder is None:
         encoder = build_resnet(spec.model)

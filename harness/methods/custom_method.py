@@ -1,4 +1,4 @@
-"""The method of a user who has written a loss function or a module in a Python file; docs/methods.md explains how."""
+"""Load a custom method, written as a loss function or a module in a Python file. See docs/methods.md."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from harness.specs.custom_method import TERM_PREFIX, range_limits
 from harness.specs.method_file import check_required_packages
 from harness.specs.pretraining import PretrainSpec
 
-_SET_BY_THE_TRAINING = ("step", "total", "offset", "outputs")  # attributes of every `Method`
+_SET_BY_TRAIN_LOOP = ("step", "total", "offset", "outputs")  # attributes of every `Method`
 
 
 def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
-    """Execute the copy of a method's file in the folder of a run, and create the method that it defines."""
+    """Load the run's copy of a method file, and create the method that it defines."""
     identity = spec.objective.method
     assert identity is not None, "built-in methods have no file"
     source = read_code_copy(path, identity.sha256)
@@ -38,10 +38,10 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
         else:
             raise CustomCodeError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
     if not any(isinstance(part, Encoder) for part in method.modules()):
-        raise CustomCodeError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
-    for name in _SET_BY_THE_TRAINING:  # a setting that is kept under such a name would be lost without an error
+        raise CustomCodeError(f"{path}: {identity.name} has no encoder", "store it with `self.encoder = encoder`")
+    for name in _SET_BY_TRAIN_LOOP:  # a setting stored under such a name would be silently overwritten
         if repr(getattr(method, name)) != repr(getattr(Method(), name)):
-            problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
+            problem = f"{path}: {identity.name} sets `self.{name}`, which the training loop overwrites"
             raise CustomCodeError(problem, "choose another name")
     method.name = identity.name
     method.declared_range = range_limits(identity.loss_range)
@@ -49,12 +49,12 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
 
 
 def _with_checks(cls: type[Method], path: Path) -> type[CheckedMethod]:
-    """Return a subclass whose methods pass through those of `CheckedMethod`; its parameters keep their names."""
+    """Return a subclass of `cls` wrapped by `CheckedMethod`, with unchanged parameter names."""
     return type(cls.__name__, (CheckedMethod, cls), {"method_file": path, "__module__": cls.__module__})
 
 
 class CheckedMethod(Method):
-    """Stands in front of a user's method: explains its errors, and completes what its loss returns."""
+    """Wraps a custom method to explain its errors and fill in the outputs that its loss omits."""
 
     method_file: Path
     declared_range: tuple[float, float]
@@ -65,8 +65,8 @@ class CheckedMethod(Method):
     def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
         """Return the loss, with its terms and with the outputs that the learning curves need.
 
-        Unless the method names them, the representations are the first outputs of its encoder, and the projections are
-        the representations.
+        Unless the method returns them, the representations are the first outputs of its encoder, and the projections
+        are the representations.
         """
         encoded: list[Tensor] = []
         hook = self.encoder.register_forward_hook(lambda _encoder, _images, features: encoded.append(features.detach()))
@@ -77,7 +77,7 @@ class CheckedMethod(Method):
         outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if tensor.ndim == 0}
         if "representations" not in outputs:
             if not encoded:
-                remedy = "return its features for the first view beside the loss, as {'representations': features}"
+                remedy = "return its features for the first view along with the loss, as {'representations': features}"
                 raise CustomCodeError(f"{self.method_file}: the loss does not call the encoder", remedy)
             outputs["representations"] = encoded[0][:images].to(views[0].dtype)
         outputs.setdefault("projections", outputs["representations"])
@@ -92,7 +92,7 @@ class CheckedMethod(Method):
             super().after_update(step, total)
 
     def metrics(self) -> dict[str, float]:
-        """Add each term of the loss, as its mean over the groups and processes of the last update."""
+        """Add each loss term, averaged over the micro-batches and processes of the last step."""
         terms = {name: float(self.collect(name).mean()) for name in self.outputs if name.startswith(TERM_PREFIX)}
         with _explain_errors(self.method_file):
             return {name: float(value) for name, value in super().metrics().items()} | terms
@@ -108,7 +108,7 @@ class LossFunction(Ablation):
         super().__init__(spec, encoder)
         self._function = function
         self._path = path
-        self._terms: Outputs = {}  # on their way from `compare` to `loss`
+        self._terms: Outputs = {}  # passed from `compare` to `loss`
 
     def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
         loss, outputs = super().loss(view1, view2)
@@ -119,7 +119,7 @@ class LossFunction(Ablation):
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         """Return the loss of all images that share batch statistics, which is the same in all of their processes.
 
-        In the backward pass, `gather` adds up the gradients of all processes, and the training then averages the
+        In the backward pass, `gather` adds up the gradients of all processes, and the training step then averages the
         gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
         """
         arguments = [self.gather(p1), self.gather(p2)]
@@ -145,7 +145,7 @@ def _split_result(result: object, device: torch.device, path: Path) -> tuple[Ten
             returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
         raise CustomCodeError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
     if not isinstance(named, dict) or not all(_is_named_tensor(name, value) for name, value in named.items()):
-        raise CustomCodeError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
+        raise CustomCodeError(f"{path}: the second return value must be a dict of tensors, such as {{'my_term': term}}")
     return loss, named
 
 
@@ -155,10 +155,10 @@ def _is_named_tensor(name: object, value: object) -> bool:
 
 @contextmanager
 def _explain_errors(path: Path) -> Iterator[None]:
-    """Name only the lines of the method's code when an error is raised there, and not those of torch."""
+    """Report an error in a custom method with the lines of the user's code only, without torch's frames."""
     try:
         yield
-    except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # the training explains these errors
+    except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # these errors are explained elsewhere
         raise
     except Exception as error:
         is_wrong_signature = isinstance(error, NotImplementedError | TypeError)

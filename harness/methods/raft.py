@@ -14,7 +14,7 @@ from harness.specs.pretraining import PretrainSpec
 
 
 class RAFT(Ablation):
-    """Algorithm 1 of the RAFT paper, which has BYOL's networks and another loss."""
+    """Algorithm 1 of the RAFT paper, which has BYOL's networks and a different loss."""
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
         super().__init__(spec, encoder)

@@ -1,4 +1,4 @@
-"""The contrastive method SimCLR (Chen et al. 2020), and the steps between it and BYOL in Section 5 of the BYOL paper.
+"""SimCLR (Chen et al. 2020), and the variants between it and BYOL in Section 5 of the BYOL paper.
 
 SimCLR itself has beta = 1, no predictor, and the online projections as its targets. The loss must be computed in
 float32 or higher precision, outside torch's autocast, because cosines are divided by a small temperature.
@@ -34,11 +34,11 @@ class SimCLR(Ablation):
             p2 = keep_tangential_gradient(p2)
         beta, temperature = self.objective.beta, self.temperature
         loss = infonce_loss(p1, p2, t1, t2, beta=beta, temperature=temperature, gather=self.gather, offset=self.offset)
-        # for beta = 1, the unscaled loss is that of SimCLR's released code: twice the mean of NT-Xent over 2B views
+        # for beta = 1, the unscaled loss matches SimCLR's released code: twice the mean of NT-Xent over 2B views
         return loss if self.objective.scaled else (loss - 4) / (2 * temperature)
 
     def loss_range(self) -> tuple[float, float]:
-        """Return BYOL's range, 0 to 8, plus that of the negatives' term, in which every cosine is between -1 and 1."""
+        """Return BYOL's range, 0 to 8, plus the range of the negatives' term, whose cosines lie between -1 and 1."""
         temperature = self.temperature
         weight = 2 * 2 * temperature * self.objective.beta
         low = weight * (math.log(self.negatives) - 1 / temperature)

@@ -24,7 +24,7 @@ class Supervised(Method):
 
     def loss(self, view: Tensor, labels: Tensor) -> tuple[Tensor, Outputs]:
         outputs: Outputs = {}
-        if isinstance(self.network, Classifier):  # the encoder runs by itself, so that its output can be observed
+        if isinstance(self.network, Classifier):  # run the encoder separately to log its output
             (representations,) = self.run_network(self.network.encoder, view)
             (logits,) = self.run_network(self.network.classifier, representations)
             outputs["representations"] = representations
@@ -41,7 +41,7 @@ class Supervised(Method):
 
 
 def is_top1_correct(logits: Tensor, labels: Tensor) -> Tensor:
-    """Return for each image whether it shows the class with the highest logit."""
+    """Return, for each image, whether the class with the highest logit is correct."""
     best = logits.argmax(1)
     if labels.ndim == 1:
         return best == labels

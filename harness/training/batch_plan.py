@@ -1,7 +1,7 @@
-"""Divide the images of each update among the processes, and decide which processes share batch statistics.
+"""Divide the images of each step among the processes, and decide which processes share batch statistics.
 
-The images that a process gets depend on the number of processes, and on two numbers from the paper: images per update,
-and images that share batch statistics. The updates are the same for any number of processes.
+The images that a process gets depend on the number of processes, and on two numbers from the paper: images per step,
+and images that share batch statistics. The results are the same for any number of processes.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ import numpy as np
 
 
 class BatchPlanError(ValueError):
-    """Raised if the images of an update cannot be divided evenly among the processes."""
+    """Raised if the images of a step cannot be divided evenly among the processes."""
 
 
 @dataclass(frozen=True)
 class BatchPlan:
-    """Says which images of each update one process gets.
+    """Says which images of each step one process gets.
 
-    Training reads the images as one long sequence of shuffled epochs. The images of an update are divided into groups;
-    batch statistics are computed within each group. With U images in an update and S images in a group, group g of
-    update k has the positions from k*U + g*S to k*U + (g+1)*S - 1 of the sequence. The groups do not depend on the
+    Training reads the images as one long sequence of shuffled epochs. The images of a step are divided into groups;
+    batch statistics are computed within each group. With U images in a step and S images in a group, group g of
+    step k has the positions from k*U + g*S to k*U + (g+1)*S - 1 of the sequence. The groups do not depend on the
     number of processes. If there are fewer processes than groups of images, each process works on several whole groups,
     as micro-batches with gradient accumulation. If there are more processes than groups of images, several
     processes work on each group, and share batch statistics (SyncBatchNorm) and negatives.
@@ -35,14 +35,12 @@ class BatchPlan:
 
     def __post_init__(self) -> None:
         if self.batch_size % self.bn_batch_size:
-            raise BatchPlanError(
-                f"a statistics batch of {self.bn_batch_size} does not divide the update batch of {self.batch_size}"
-            )
+            raise BatchPlanError(f"bn_batch_size {self.bn_batch_size} does not divide batch_size {self.batch_size}")
         if self.groups % self.world and self.world % self.groups:
-            raise BatchPlanError(f"{self.world} ranks cannot share {self.groups} statistics groups evenly")
+            raise BatchPlanError(f"{self.world} ranks cannot share {self.groups} batch norm groups evenly")
         if self.bn_batch_size % self.ranks_per_group:
             raise BatchPlanError(
-                f"{self.ranks_per_group} ranks cannot share a statistics batch of {self.bn_batch_size} evenly"
+                f"{self.ranks_per_group} ranks cannot share a batch norm group of {self.bn_batch_size} images evenly"
             )
 
     @property
@@ -81,6 +79,6 @@ class BatchPlan:
         return (groups[:, None] * self.bn_batch_size + self.offset + np.arange(self.microbatch)).reshape(-1)
 
     def positions(self, first: int, stop: int) -> np.ndarray:
-        """Return which positions of the image sequence this process gets in the updates `first` to `stop` - 1."""
+        """Return which positions of the image sequence this process gets in the steps `first` to `stop` - 1."""
         updates = np.arange(first, stop, dtype=np.int64)
         return (updates[:, None] * self.batch_size + self._within_update).reshape(-1)

@@ -1,7 +1,7 @@
-"""Provide the images that this process gets for each update, and prepare them during the previous update.
+"""Provide the images that this process gets for each step, and prepare them during the previous step.
 
 `ViewFeed` provides augmented views, and `DenseFeed` provides whole images with masks, boxes or depth maps. With
-a custom transform, `TransformFeed` replaces `ViewFeed`. Every training of a network loads its images through a feed.
+a custom transform, `TransformFeed` replaces `ViewFeed`. Every training run loads its images through a feed.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ TIMED_UPDATES = 1000  # older waits are dropped, so that CUDA events do not pile
 
 
 class BatchFeed(ABC, Generic[T]):
-    """Provides the images that this process gets in each update.
+    """Provides the images that this process gets in each step.
 
     Args:
         numbers: The index in the original dataset of each image in the split.
@@ -68,16 +68,16 @@ class BatchFeed(ABC, Generic[T]):
         self._prefetcher: Prefetcher[T] | None = None
 
     def batches(self, first: int, total: int) -> Iterator[T]:
-        """Return an iterator over the batches of the updates `first` to `total` - 1."""
+        """Return an iterator over the batches of the steps `first` to `total` - 1."""
         self._prefetcher = Prefetcher(self._load(first, total), self._device)
         return iter(self._prefetcher)
 
     def stalled_ms(self) -> float | None:
-        """Return the mean time in milliseconds that recent updates have waited for their batch, if any has."""
+        """Return the mean time in milliseconds that recent steps have waited for their batch, if any has."""
         return None if self._prefetcher is None else self._prefetcher.stalled_ms()
 
     def expected_images(self, step: int) -> np.ndarray:
-        """Return the dataset index of each image that all processes together should use in an update."""
+        """Return the dataset index of each image that all processes together should use in a step."""
         size = self._plan.batch_size
         _, offsets = self._stream.locate(np.arange(step * size, (step + 1) * size))
         return self._numbers[offsets]
@@ -88,23 +88,23 @@ class BatchFeed(ABC, Generic[T]):
 
     @abstractmethod
     def _load(self, first: int, total: int) -> Iterator[T]:
-        """Yield the batches of the updates `first` to `total` - 1."""
+        """Yield the batches of the steps `first` to `total` - 1."""
 
     def _locate_chunks(self, first: int, total: int) -> Iterator[tuple[Integers, Integers]]:
-        """Yield the epochs of this process's images and their positions in the split, for many updates at a time."""
+        """Yield the epochs of this process's images and their positions in the split, for many steps at a time."""
         updates = max(1, CHUNK_IMAGES // self._images_per_update)
         for start in range(first, total, updates):
             yield self._stream.locate(self._plan.positions(start, min(start + updates, total)))
 
     @property
     def _images_per_update(self) -> int:
-        """The number of images that this process gets in an update."""
+        """The number of images that this process gets in a step."""
         return self._plan.microbatch * self._plan.groups_per_rank
 
 
 @dataclass(frozen=True)
 class TrainingBatch:
-    """The images that this process gets in one update.
+    """The images that this process gets in one step.
 
     Attributes:
         microbatches: The views of each micro-batch, as normalised tensors.
@@ -124,7 +124,7 @@ class TrainingBatch:
 
 
 class ViewFeed(BatchFeed[TrainingBatch]):
-    """Loads and augments the batches that the spec of a training describes.
+    """Loads and augments the batches that the spec of a training run describes.
 
     `sizes` holds the height and width of each view; by default, all have the spec's image size.
     """
@@ -226,7 +226,7 @@ class TransformFeed(BatchFeed[TrainingBatch]):
 def open_pretraining_feed(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, transform_file: Path | None, most_views: int | None = None
 ) -> BatchFeed[TrainingBatch]:
-    """Return the feed with the views of a pretraining; only a custom transform needs `transform_file`."""
+    """Return the feed with the views of a pretraining run; only a custom transform needs `transform_file`."""
     if spec.data.views.transform:
         assert transform_file is not None, "a custom transform is read from its file"
         return TransformFeed(spec, transform_file, dataset, ranks, most_views)
@@ -275,7 +275,7 @@ class DenseFeed(BatchFeed[T], Generic[PreparedImage, T]):
 
 
 class Prefetcher(Generic[T]):
-    """Iterates over batches. On a GPU, the next batch is prepared during each update, in a separate CUDA stream.
+    """Iterates over batches. On a GPU, the next batch is prepared during each step, in a separate CUDA stream.
 
     A batch is a tensor, or a list, tuple or dataclass of tensors.
     """
@@ -290,9 +290,9 @@ class Prefetcher(Generic[T]):
         return self._iterate_ahead() if has_streams(self._device) else self._iterate_in_turn()
 
     def stalled_ms(self) -> float | None:
-        """Return the mean time in milliseconds that updates have waited for a batch since the last call.
+        """Return the mean time in milliseconds that steps have waited for a batch since the last call.
 
-        Only the last TIMED_UPDATES updates count. The result is None if no batch was taken.
+        Only the last TIMED_UPDATES steps count. The result is None if no batch was taken.
         """
         waits_ms = list(self._cpu_waits_ms)
         if self._waits:
@@ -326,7 +326,7 @@ class Prefetcher(Generic[T]):
             before.record(main)
             main.wait_stream(side)
             for tensor in _find_tensors(batch):
-                # without `record_stream`, torch could reuse the tensor's memory before the update has finished
+                # without `record_stream`, torch could reuse the tensor's memory before the step has finished
                 tensor.record_stream(main)
             ready = prepare_next()
             after.record(main)  # if the loader is slow, the GPU has had nothing to do since `before`

@@ -28,13 +28,13 @@ _DAMAGE_ERRORS = (
     pickle.UnpicklingError,
     zipfile.BadZipFile,
 )
-FORMAT = 2  # increase it when a training can no longer load the checkpoints of earlier versions
+FORMAT = 2  # increase it when the code can no longer load the checkpoints of earlier versions
 _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
 
 class Checkpoints:
-    """A folder of checkpoints; each file is named `checkpoint-<number of updates>.pt`."""
+    """A folder of checkpoints; each file is named `checkpoint-<number of steps>.pt`."""
 
     def __init__(self, folder: Path, warn: Callable[[str], None] = print) -> None:
         """Use `folder`, which need not exist yet; `warn` is called with a message for each damaged checkpoint."""
@@ -44,7 +44,7 @@ class Checkpoints:
     def save(self, step: int, state: dict[str, Any]) -> Path:
         """Save a checkpoint atomically.
 
-        Keep only this checkpoint and the one before it. Checkpoints of later updates go too: the run has skipped them
+        Keep only this checkpoint and the one before it. Checkpoints of later steps go too: the run has skipped them
         because they were damaged. So do unfinished files that killed processes have left.
         """
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -67,7 +67,7 @@ class Checkpoints:
         read, raise OSError, because it may be intact, and the next save would delete it.
 
         Networks and optimizers copy the loaded values to their own device. Values such as Adam's step count stay on the
-        CPU, because reading them from the GPU would delay every update.
+        CPU, because reading them from the GPU would delay every step.
         """
         for path in reversed(self._list_files()):
             content = read_file(path)  # zipfile and torch would report a failure of the storage as damage
@@ -93,14 +93,14 @@ def save_encoder(path: Path, encoder: Encoder) -> None:
 
 
 class LastState(NamedTuple):
-    """The state in which a pretraining has ended.
+    """The final state of a pretraining run.
 
-    The optimizer's state is no part of it: a finished run never continues, because its learning rate has run its
-    course, and the momentum would make BYOL's file half as large again.
+    The optimizer's state is not included: a finished run never continues, because its learning rate schedule has ended,
+    and the momentum would make BYOL's file half as large again.
 
     Attributes:
         method: the `state_dict` of the method.
-        updates: the number of updates of the training.
+        updates: the number of optimizer steps.
         classes: the number of classes of the dataset, which is the size of a supervised classifier.
 
     """

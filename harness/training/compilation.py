@@ -4,7 +4,7 @@ The compiler combines the operations between two matrix products into one kernel
 once. Fewer memory accesses help, because the speed of memory limits convolutional networks with normalisation. Blocks
 of equal shape are compiled only once, which shortens the compilation of a whole network to minutes.
 
-Compilers have bugs, and a network can be trained with wrong gradients without any error message. A few updates are
+Compilers have bugs, and a network can be trained with wrong gradients without any error message. A few steps are
 therefore computed both with and without compilation. All start from the same state, so that differences do not add up,
 and no learning rate can spoil them. The gradient is compared as a whole in the run's precision, and tensor by tensor in
 float32.
@@ -58,13 +58,13 @@ COLOUR_TOLERANCE = 2e-3  # for any pixel, in any precision; this is half of one 
 # The gradient of a bias in front of a batch norm is 0, apart from rounding. The entries of a tensor therefore count as
 # at least this fraction of a typical entry of the whole gradient.
 LEAST_RELATIVE_SIZE = 1e-3
-# Running statistics and target networks are compared relative to the change that an update makes. If it changes almost
+# Running statistics and target networks are compared relative to the change that a step makes. If it changes almost
 # nothing, they are compared relative to this many rounding errors.
 LEAST_ROUNDINGS = 100
 DAMPED_RESIDUAL_SCALE = 0.1
 
 Differences = dict[str, float]  # relative differences, by the name of the quantity
-Update = Callable[[TrainingState, int], Tensor]  # executes the update with this number, and returns its loss
+Update = Callable[[TrainingState, int], Tensor]  # runs the step with this index, and returns its loss
 
 
 def compile_networks(state: TrainingState, backend: Backend = "inductor") -> None:
@@ -160,7 +160,7 @@ def forget_other_code(description: object) -> None:
 
 
 def compare_training(state: TrainingState, update: Update, precision: Precision) -> Differences:
-    """Compare compiled updates with plain ones, and return the largest differences; `state` is used up."""
+    """Compare compiled steps with eager steps, and return the largest differences; `state` is used up."""
     if isinstance(state.optimizer, torch.optim.Adam | torch.optim.AdamW):
         # Adam's first steps are the signs of the gradient, which rounding flips for small entries. With a large
         # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
@@ -208,7 +208,7 @@ def find_faults(differences: Differences, precision: Precision) -> Differences:
 
 
 def _compare_update(start: TrainingState, update: Update, number: int) -> Differences:
-    """Execute an update on a plain and on a compiled copy of `start`, and compare the results."""
+    """Run a step on a plain and on a compiled copy of `start`, and compare the results."""
     while True:
         plain = start.copy()
         compiled = start.copy()
@@ -217,7 +217,7 @@ def _compare_update(start: TrainingState, update: Update, number: int) -> Differ
         compile_networks(compiled)
         expected_loss = float(update(plain, number))
         actual_loss = float(update(compiled, number))
-        # In float16, an update that overflows in either variant says nothing, and is repeated with the lowered scale.
+        # In float16, a step that overflows in either variant says nothing, and is repeated with the lowered scale.
         # A compiled gradient that is not finite at any scale is compared, and gives NaN.
         scale = min(_loss_scale(compiled), _loss_scale(plain))
         if start.loss_scaler is None or not MIN_SCALE <= scale < _loss_scale(start):
@@ -287,7 +287,7 @@ def _distance(actual: Tensor, expected: Tensor) -> float:
 
 
 def _change_distance(actual: Tensor, expected: Tensor, before: Tensor) -> float:
-    """Return the distance between two results of an update, relative to the change that the update makes."""
+    """Return the distance between two results of a step, relative to the change that the step makes."""
     least = LEAST_ROUNDINGS * torch.finfo(expected.dtype).eps * expected.norm()
     change = torch.maximum((expected - before).norm(), least)
     return _divide((actual - expected).norm(), change)

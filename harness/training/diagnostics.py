@@ -1,4 +1,4 @@
-"""Observe a pretraining without changing it: measures of collapse, directions, and an online classifier.
+"""Monitor pretraining without changing it: measures of collapse, directions, and an online classifier.
 
 An encoder has collapsed if it gives almost the same output for every image.
 """
@@ -90,9 +90,9 @@ def count_directions(representations: Tensor) -> list[int]:
 
 
 class DirectionLog:
-    """Counts in which directions the representations point at five moments of a pretraining (RAFT's Figure 3).
+    """Counts in which directions the representations point at five moments of a pretraining run (RAFT's Figure 3).
 
-    It keeps the representations of the last updates before each moment, which costs no additional forward pass.
+    It keeps the representations of the last steps before each moment, which costs no additional forward pass.
     """
 
     def __init__(self, total: int, ranks: Ranks) -> None:
@@ -103,7 +103,7 @@ class DirectionLog:
         self._counts: dict[int, list[int]] = {}
 
     def keep(self, done: int, representations: Tensor) -> None:
-        """Keep the representations of the update after which `done` updates are finished, if a moment needs them."""
+        """Keep the representations of step `done` (counted from 1) if they are needed for one of the five moments."""
         moments = [moment for moment in self._moments if 0 <= moment - done < self._updates]
         if moments:
             gathered = self._ranks.gather_all(representations)[:COUNTED_IMAGES].clone()

@@ -1,7 +1,7 @@
 """Data-parallel training: describe the processes that train a network together, and exchange values between them.
 
 Gradients are averaged in one all-reduce after the backward pass. torch's DistributedDataParallel would need a single
-module whose forward pass it controls, but an update involves several networks, several passes whose gradients are added
+module whose forward pass it controls, but a step involves several networks, several passes whose gradients are added
 up, and layers that exchange data between processes.
 """
 
@@ -68,7 +68,7 @@ class Ranks:
 
     @classmethod
     def split(cls, batch: int, device: torch.device = CPU, threads: int = 1) -> Ranks:
-        """Divide batches into equal parts for all processes, for trainings that do not share batch statistics."""
+        """Divide batches into equal parts for all processes, for training runs that do not share batch statistics."""
         world, _ = world_and_rank()
         if batch % world:
             raise BatchPlanError(f"{world} ranks cannot share a batch of {batch} evenly")
@@ -109,14 +109,14 @@ class Ranks:
         return counts
 
     def check_same_step(self, step: int) -> None:
-        """Raise RuntimeError in every process if the processes do not all continue from the same update.
+        """Raise RuntimeError in every process if the processes do not all continue from the same step.
 
         The processes may find different checkpoints if shared storage is not up to date on every node.
         """
         steps = gather_objects(step)
         if len(set(steps)) > 1:
             raise RuntimeError(
-                f"the ranks find checkpoints of different updates: {steps}; all ranks must see the same storage"
+                f"the ranks found checkpoints from different steps: {steps}; all ranks must see the same storage"
             )
 
     def rank0_first(self, function: Callable[[], T]) -> T:

@@ -1,6 +1,6 @@
-"""Check the first updates of a run for mistakes that raise no error but make its results useless.
+"""Check the first steps of a run for mistakes that raise no error but make its results useless.
 
-The mistakes are: the target network is the online network itself, its moving average leaves out updates, several
+The mistakes are: the target network is the online network itself, its EMA skips steps, several
 processes use the same images or keep different queues, or batch statistics are computed over a wrong number of images.
 """
 
@@ -21,19 +21,19 @@ from harness.training.compilation import SWITCH_REMEDY
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
 
-CHECKED_UPDATES = 500  # number of updates that are checked, at the start of a training
-CHECK_EVERY = 25  # number of updates between two checks; more frequent checks would often wait for the GPU
+CHECKED_UPDATES = 500  # number of steps checked at the start of training
+CHECK_EVERY = 25  # number of steps between two checks; more frequent checks would often wait for the GPU
 LOSS_RANGE_TOLERANCE = 1e-3  # by this much a loss may exceed its bounds, because of rounding
 BUFFER_TOLERANCE = 1e-6  # for the sums of a buffer in two processes, relative to the sum of its absolute values
 VARIANCE_TOLERANCE = 1e-4  # for a running variance in two processes, relative to its value
 
 
 class InvariantError(RuntimeError):
-    """Raised if a training does not do what its spec says, because continuing would be a waste."""
+    """Raised if a training run does not do what its spec says, because continuing would be a waste."""
 
 
 def check_state(state: TrainingState, spec: PretrainSpec) -> None:
-    """Check the networks after an update; raise InvariantError for the first mistake that is found."""
+    """Check the networks after a step; raise InvariantError for the first mistake that is found."""
     mistake = _find_target_mistake(state, spec) or _find_statistics_mistake(state.ranks, spec)
     if state.step % CHECK_EVERY == 1 and state.ranks.plan.world > 1:
         mistake = mistake or _find_buffer_mistake(state) or _find_unshared_statistics(state)
@@ -42,11 +42,11 @@ def check_state(state: TrainingState, spec: PretrainSpec) -> None:
 
 
 class FirstUpdatesCheck:
-    """Records the images and losses of the first updates, and checks them in groups of CHECK_EVERY updates.
+    """Records the images and losses of the first steps, and checks them in groups of CHECK_EVERY steps.
 
     Args:
-        expected: A function that returns the dataset index of each image that all processes together should use in an
-            update.
+        expected: A function that returns the dataset index of each image that all processes together should use in a
+            step.
         ranks: The position of this process among all processes.
         method: The method that is trained, which knows the range of its loss.
 
@@ -59,16 +59,16 @@ class FirstUpdatesCheck:
         self._recorded: list[tuple[int, Tensor, Tensor]] = []
 
     def record(self, step: int, images: Tensor, loss: Tensor) -> None:
-        """Record the dataset index of each image that this process has used in update `step`, and the update's loss."""
+        """Record the dataset index of each image that this process has used in step `step`, and the step's loss."""
         if step < CHECKED_UPDATES:
             self._recorded.append((step, images, loss.detach()))
         if len(self._recorded) == CHECK_EVERY or step == CHECKED_UPDATES:
             self.check()
 
     def check(self) -> None:
-        """Check the recorded updates; raise InvariantError for the first mistake that is found.
+        """Check the recorded steps; raise InvariantError for the first mistake that is found.
 
-        All processes must call this method after the same update.
+        All processes must call this method after the same step.
         """
         recorded = self._recorded
         self._recorded = []
@@ -89,12 +89,12 @@ class FirstUpdatesCheck:
 
 
 def _find_image_mistake(used: np.ndarray, expected: np.ndarray) -> str | None:
-    """Return a message if the processes have not used every image of the update exactly once."""
+    """Return a message if the processes have not used every image of the step exactly once."""
     if np.array_equal(np.sort(used), np.sort(expected)):
         return None
     twice = len(used) - len(np.unique(used)) - (len(expected) - len(np.unique(expected)))
-    why = f"{twice} of them twice" if twice > 0 else "but not the ones that this update must use"
-    return f"the ranks read {len(used)} images for an update of {len(expected)}, {why}"
+    why = f"{twice} of them twice" if twice > 0 else "but not the images expected for this step"
+    return f"the ranks read {len(used)} images for a batch of {len(expected)}, {why}"
 
 
 def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None:
@@ -105,12 +105,12 @@ def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None
     if not averages:
         # a custom class may move its teacher by code of its own, which cannot be checked here
         if is_declared and not spec.objective.is_custom_class:
-            return f"the target {kind} needs a network of its own"
+            return f"the target {kind} needs a separate network"
         return None
     if not is_declared:
         if spec.objective.is_custom_class:
-            return f'{state.method.name} has a MovingAverage; say so with target="ema" in @method'
-        return f"the target {kind} must not have a network of its own"
+            return f'{state.method.name} has a MovingAverage; declare target="ema" in @method'
+        return f"the target {kind} must not have a separate network"
     return _find_average_mistake(state, averages[0], expected_updates=state.step if kind == "ema" else 0)
 
 

@@ -1,4 +1,4 @@
-"""Execute the updates of a training: continue from a checkpoint, save new checkpoints, and report progress."""
+"""The training loop: resume from a checkpoint, run the steps, save checkpoints, and report progress."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ BRIEF_METRICS = ("loss", "learning_rate", "gradient_norm")  # logged between the
 class Diverged(Exception):  # noqa: N818  # divergence is an outcome of a run, not an error
     """Raised if the loss is no longer finite. Divergence is a valid result of a run.
 
-    `step` is the update at which this began, counted from 1, and `diagnostics` contains the last metrics.
+    `step` is the step at which this began, counted from 1, and `diagnostics` contains the last metrics.
     """
 
     def __init__(self, step: int, diagnostics: dict[str, float]) -> None:
-        super().__init__(f"the loss is not finite at update {step}")
+        super().__init__(f"the loss is not finite at step {step}")
         self.step = step
         self.diagnostics = diagnostics
 
 
 class Stopped(Exception):  # noqa: N818  # a requested stop is not an error
-    """Raised after a stop was requested and a checkpoint was saved; the run can continue after update `step`."""
+    """Raised after a stop was requested and a checkpoint was saved; the run can continue after step `step`."""
 
     def __init__(self, step: int) -> None:
-        super().__init__(f"stopped at update {step}")
+        super().__init__(f"stopped at step {step}")
         self.step = step
 
 
 class DeviceFullError(RuntimeError):
-    """Raised if a GPU has too little memory for an update; all checkpoints saved before remain valid."""
+    """Raised if a GPU has too little memory for a step; all checkpoints saved before remain valid."""
 
     def __init__(self, done: int, ranks: Ranks) -> None:
         free, total = torch.cuda.mem_get_info()
@@ -45,40 +45,40 @@ class DeviceFullError(RuntimeError):
         images = ranks.plan.microbatch
         others = total - free - torch.cuda.memory_reserved()
         super().__init__(
-            f"update {done}: a pass of {images} images needs more than the GPU's {total / 1e9:.0f} GB, of which this "
-            f"run used {held / 1e9:.0f} and other processes {others / 1e9:.0f}; split the update across more GPUs with "
+            f"step {done}: a pass of {images} images needs more than the GPU's {total / 1e9:.0f} GB, of which this "
+            f"run used {held / 1e9:.0f} and other processes {others / 1e9:.0f}; split the batch across more GPUs with "
             "HARNESS_DEVICES: the run continues from its last checkpoint"
         )
 
 
 class Task(Protocol):
-    """Something that can be trained: a pretraining, or an evaluation that trains a network."""
+    """Something that can be trained: a pretraining run, or an evaluation that trains a network."""
 
     name: str
     total: int
 
     def feed(self, first: int) -> Iterator[Any]:
-        """Return a batch for each update, from the update with the number `first` to the last update."""
+        """Return the batches from step `first` to the last step."""
         ...
 
     def update(self, step: int, batch: Any) -> None:
-        """Execute the update with the number `step`."""
+        """Run the optimizer step with index `step`."""
         ...
 
     def measure_next_gradient(self) -> None:
-        """Add the norm of its gradient to the metrics of the next update."""
+        """Add the gradient norm to the metrics of the next step."""
         ...
 
     def brief_metrics(self) -> dict[str, float]:
-        """Return those metrics of the last update that cost little, without changing the task's results."""
+        """Return the cheap metrics of the last step, without changing the task's results."""
         ...
 
     def last_metrics(self) -> dict[str, float]:
-        """Return all metrics of the last update, for a report."""
+        """Return all metrics of the last step, for a report."""
         ...
 
     def stalled_ms(self) -> float | None:
-        """Return the mean milliseconds that updates have waited for images since the last call, if any has."""
+        """Return the mean milliseconds that steps have waited for images since the last call, if any has."""
         ...
 
     def state_dict(self) -> dict[str, Any]: ...
@@ -95,7 +95,7 @@ class Cadence:
     """How often to report metrics and to save checkpoints, which does not affect the weights."""
 
     reports: int = 50  # number of reports during the whole run; the last ones decide whether it has collapsed
-    log_every: int = 100  # if reports are more updates apart than this, loss and speed are logged between them
+    log_every: int = 100  # if reports are more steps apart than this, loss and speed are logged between them
     checkpoint_seconds: float = 5.0
     # largest fraction of a run's time that is spent on saving checkpoints, so large checkpoints are saved less often
     checkpoint_share: float = 0.01
@@ -103,7 +103,7 @@ class Cadence:
 
 @dataclass(frozen=True)
 class TrainingProgress:
-    """The progress of a run, which is reported after every update and is not part of the results."""
+    """The progress of a run, which is reported after every step and is not part of the results."""
 
     done: int
     total: int
@@ -112,10 +112,10 @@ class TrainingProgress:
 
 
 class Observer(Protocol):
-    """Receives the progress and metrics of a training, and can ask it to stop.
+    """Receives the progress and metrics of a training run, and can ask it to stop.
 
-    `resumed` is called before the first update, with the number of updates that an earlier attempt has finished.
-    `log` gets the brief metrics of an update between two reports.
+    `resumed` is called before the first step, with the number of steps that an earlier attempt has finished.
+    `log` gets the brief metrics of a step between two reports.
     """
 
     def resumed(self, step: int) -> None: ...
@@ -127,12 +127,12 @@ class Observer(Protocol):
     def progress(self, progress: TrainingProgress) -> None: ...
 
     def stopping(self) -> bool:
-        """Return whether the training should stop; this must be fast, because it is called after every update."""
+        """Return whether the training should stop; this must be fast, because it is called after every step."""
         ...
 
 
 class Training:
-    """A training in progress, which continues from the last checkpoint if there is one.
+    """A training run in progress, which continues from the last checkpoint if there is one.
 
     Only the first of several processes saves checkpoints, reports progress, and stops the training early.
     """
@@ -166,7 +166,7 @@ class Training:
         self._checkpoint_every_s = cadence.checkpoint_seconds
 
     def update(self, batch: Any) -> None:
-        """Execute the next update.
+        """Run the next step.
 
         Raise Diverged if the loss is not finite, and DeviceFullError if GPU memory is full.
         """
@@ -189,7 +189,7 @@ class Training:
             self._observer.progress(TrainingProgress(self.done, task.total, seconds, self._resumed_at))
 
     def _log_metrics(self, is_reported: bool) -> None:
-        """Pass the metrics of the last update to the observer; all processes compute them, and may exchange data."""
+        """Pass the metrics of the last step to the observer; all processes compute them, and may exchange data."""
         speed = self._measure_speed()
         if is_reported:
             metrics = self.task.last_metrics()
@@ -202,7 +202,7 @@ class Training:
         self._logged_s = time.monotonic()  # a report may take long, as for a kNN accuracy, which is no training
 
     def _measure_speed(self) -> dict[str, float]:
-        """Return the speed of the updates since the last logged one: the only metrics that differ in a repetition."""
+        """Return the speed of the steps since the last logged one: the only metrics that differ in a repetition."""
         wait_for_gpu()
         images = (self.done - self._logged_step) * self._ranks.plan.batch_size
         speed = {"images_per_s": images / max(time.monotonic() - self._logged_s, 1e-9)}
@@ -224,7 +224,7 @@ class Training:
         return self._is_rank0 and self._observer.stopping()
 
     def save(self) -> None:
-        """Save a checkpoint, unless a checkpoint of this update exists already."""
+        """Save a checkpoint, unless a checkpoint of this step exists already."""
         if self._saved_step == self.done:
             return
         begun = time.monotonic()
@@ -236,27 +236,27 @@ class Training:
 
 
 def train_to_end(training: Training) -> None:
-    """Execute all remaining updates of a training; raise Diverged if its loss is no longer finite."""
+    """Run all remaining steps of a training run; raise Diverged if its loss is no longer finite."""
     diverged = dict(train_on_shared_batches([training]))
     if diverged:
         raise diverged[training]
 
 
 def train_on_shared_batches(trainings: Sequence[Training]) -> Iterator[tuple[Training, Diverged]]:
-    """Execute all remaining updates of several trainings, which use the same batches.
+    """Run all remaining steps of several training runs, which use the same batches.
 
-    All trainings must start at the same update; otherwise, ValueError is raised. If a training diverges, it is yielded,
-    and the others continue without it. The checkpoints of all trainings are saved at the same update, so that they can
-    continue together after an interruption. If a stop is requested, the last update is saved and the exception Stopped
-    is raised. A training can be stopped even after its final update, because the remaining steps of the run, such as
-    scoring, may take long. Only the first of several processes notices a request to stop; all others fail when they
-    next exchange data with the first process.
+    All training runs must start at the same step; otherwise, ValueError is raised. If a training run diverges, it is
+    yielded, and the others continue without it. The checkpoints of all training runs are saved at the same step, so
+    that they can continue together after an interruption. If a stop is requested, the last step is saved and the
+    exception Stopped is raised. A training run can be stopped even after its final step, because the remaining phases
+    of the run, such as scoring, may take long. Only the first of several processes notices a request to stop; all
+    others fail when they next exchange data with the first process.
     """
     running = list(trainings)
     total, first = running[0].task.total, running[0].done
     if any((training.task.total, training.done) != (total, first) for training in running):
         steps = [training.done for training in running]
-        raise ValueError(f"trainings at different updates cannot share batches: {steps}")
+        raise ValueError(f"training runs at different steps cannot share batches: {steps}")
     for _, batch in zip(range(first, total), running[0].task.feed(first), strict=True):
         for training in tuple(running):
             try:

@@ -25,7 +25,7 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
 
     Weight decay does not apply to the parameters of the spec's `no_decay`, but Adam uses torch's L2 weight decay for
     every parameter. The optimizer is created with a learning rate of 0, because the training step sets the learning
-    rates in each update: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
+    rates in each step: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
     that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
     are never trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
     """
@@ -81,7 +81,7 @@ def _find_own_groups(module: nn.Module) -> dict[nn.Parameter, ParameterGroup]:
         if not members:
             parts = ", ".join(dict.fromkeys(name.partition(".")[0] for name, _ in module.named_parameters()))
             raise CustomCodeError(
-                f"{type(module).__name__}: parameter_groups: {part!r} names no parameters; it has {parts}"
+                f"{type(module).__name__}: parameter_groups: {part!r} matches no parameters; it has {parts}"
             )
         found |= dict.fromkeys(members, group)
     return found
@@ -104,7 +104,7 @@ def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:
         matched = {name for name in named if fnmatchcase(name, pattern)}
         if not matched:
             problem = f"optimizer.no_decay: {pattern!r} matches no parameter"
-            raise CustomCodeError(problem, f"write a pattern for whole names such as {next(iter(named))!r}")
+            raise CustomCodeError(problem, f"the pattern must match full names such as {next(iter(named))!r}")
         names |= matched
     return {named[name] for name in names}
 

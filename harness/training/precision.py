@@ -25,10 +25,10 @@ from harness.specs.base import FLOAT16_REMEDY, Precision, Spec
 M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # the values of these constants in the C header malloc.h
 HALF_DTYPES: dict[Precision, torch.dtype] = {"bfloat16": torch.bfloat16, "float16": torch.float16}
 
-# GradScaler starts at 2^16, and loses the first updates until the scale fits; a short fine-tuning has none to spare
+# GradScaler starts at 2^16, and loses the first steps until the scale fits; a short fine-tuning has none to spare
 INITIAL_SCALE = 2.0**12
-GROWTH_INTERVAL = 1000  # the scale is doubled after this many updates without an overflow, and halved after each one
-MIN_SCALE = 2.0**-24  # gradients that overflow even at this scale belong to a training that has diverged
+GROWTH_INTERVAL = 1000  # the scale is doubled after this many steps without an overflow, and halved after each one
+MIN_SCALE = 2.0**-24  # gradients that overflow even at this scale belong to a training run that has diverged
 
 
 def parameter_dtype(precision: Precision) -> torch.dtype:
@@ -72,9 +72,9 @@ def prepare_device(precision: Precision, device: torch.device) -> None:
 
 
 def keep_freed_memory() -> None:
-    """Make the C library keep memory that was freed, because every update needs the same amount of memory again.
+    """Make the C library keep memory that was freed, because every step needs the same amount of memory again.
 
-    Getting new memory from the operating system takes at least a twentieth of the time of an update. C libraries
+    Getting new memory from the operating system takes at least a twentieth of the time of a step. C libraries
     without `mallopt` are left unchanged.
     """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
@@ -83,10 +83,10 @@ def keep_freed_memory() -> None:
 
 
 class LossScaler:
-    """Scales the loss in float16, so that small gradients are not rounded to 0, and undoes updates that overflow.
+    """Scales the loss in float16, so that small gradients are not rounded to 0, and undoes steps that overflow.
 
     The rule and the two kernels are those of torch's GradScaler. That class is not used, because for LARS and for any
-    other optimizer that is not fused, it makes the CPU wait for the GPU in every update, to learn whether to skip the
+    other optimizer that is not fused, it makes the CPU wait for the GPU in every step, to learn whether to skip the
     step. Here, the scale and the counts by which it changes stay on the device.
     """
 
@@ -94,11 +94,11 @@ class LossScaler:
         self.scale = torch.full((), INITIAL_SCALE, dtype=torch.float32, device=device)
         self.good_updates = torch.zeros((), dtype=torch.int32, device=device)  # since the scale last changed
         self.skipped_updates = torch.zeros((), dtype=torch.int32, device=device)
-        self.overflow = torch.zeros((), dtype=torch.bool, device=device)  # in the last update
+        self.overflow = torch.zeros((), dtype=torch.bool, device=device)  # in the last step
 
     @contextmanager
     def undo_on_overflow(self, optimizer: TorchOptimizer, norms: Sequence[BatchNorm]) -> Iterator[None]:
-        """Divide the gradients by the scale; if one is not finite, undo the update inside the `with` block.
+        """Divide the gradients by the scale; if one is not finite, undo the step inside the `with` block.
 
         Weights, the optimizer's moments and running statistics then get their old values back. The gradients must
         already be averaged over the processes: an overflow in one has then reached all, and all decide alike.
@@ -131,9 +131,9 @@ class LossScaler:
 
     @contextmanager
     def keep_buffers_on_overflow(self, list_buffers: Callable[[], dict[str, Tensor]]) -> Iterator[None]:
-        """Undo what the `with` block does to a method's buffers, if the last update was undone.
+        """Undo what the `with` block does to a method's buffers, if the last step was undone.
 
-        The outputs of such an update may not be finite, and would stay in a queue or a centre. The buffers are listed
+        The outputs of such a step may not be finite, and would stay in a queue or a centre. The buffers are listed
         again afterwards, because the block may assign new tensors to their names.
         """
         before = {name: buffer.clone() for name, buffer in list_buffers().items()}
@@ -142,7 +142,7 @@ class LossScaler:
             buffer.copy_(torch.where(self.overflow, before[name], buffer))
 
     def metrics(self) -> dict[str, float]:
-        """Return the scale and the number of updates that were undone, for which the CPU waits for the device."""
+        """Return the scale and the number of steps that were undone, for which the CPU waits for the device."""
         return {"loss_scale": float(self.scale), "skipped_updates": float(self.skipped_updates)}
 
     def state_dict(self) -> dict[str, float]:
@@ -155,7 +155,7 @@ class LossScaler:
 
 
 def _list_moments(optimizer: TorchOptimizer) -> list[Tensor]:
-    """Return the optimizer's averages of gradients; Adam's `step` is on the CPU, and counts undone updates too."""
+    """Return the optimizer's averages of gradients; Adam's `step` is on the CPU, and counts undone steps too."""
     moments = []
     for state in optimizer.state.values():
         moments += [tensor for name, tensor in state.items() if name != "step"]

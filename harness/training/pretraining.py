@@ -1,4 +1,4 @@
-"""Pretrain an encoder with any method: provide its batches, execute its updates, and observe how it learns."""
+"""Pretrain an encoder with any method: provide its batches, run its steps, and observe how it learns."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
 AVERAGED_EPOCHS = 10  # as in the RAFT paper, alignment and uniformity are averaged over the last ten epochs
-# alignment and uniformity use at most this many images of an update, because the number of pairs grows quadratically
+# alignment and uniformity use at most this many images of a step, because the number of pairs grows quadratically
 PAIRED_IMAGES = 1024
 KNN_MEASUREMENTS = 10  # how many times `online_knn` measures the encoder, at most
 # the metrics whose mean over the last reports is a result of the run, if the method has them
@@ -43,18 +43,18 @@ CALIBRATION_IMAGES = 128
 
 
 class OnlineKnn(NamedTuple):
-    """A function that returns an encoder's accuracies of nearest neighbours, and how often a pretraining calls it."""
+    """A function that returns an encoder's kNN accuracies, and how often to call it during pretraining."""
 
     measure: Callable[[Encoder], dict[str, float]]
     times: int = KNN_MEASUREMENTS
 
     def measure_metrics(self, encoder: Encoder) -> dict[str, float]:
-        """Return the top-1 accuracy under the name that it has in a pretraining's reports."""
+        """Return the top-1 accuracy under its pretraining metric name."""
         return {"knn_valid": self.measure(encoder)["top1"]}
 
 
 class Pretraining:
-    """Trains the encoder that a spec describes; `results` and `collapse_flags` are final after the last update.
+    """Trains the encoder that a spec describes; `results` and `collapse_flags` are final after the last step.
 
     A self-supervised method can be observed in two ways. With `online_classifier`, a linear classifier is trained at
     the same time. With `online_knn`, the accuracy of nearest neighbours is reported. Neither affects the encoder.
@@ -88,7 +88,7 @@ class Pretraining:
         self.classifier = None
         if online_classifier:
             self.classifier = OnlineClassifier(self.state, spec.optimizer, dataset.classes)
-        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last update
+        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last step
         self.history: list[dict[str, float]] = []  # the last reports, by which a collapse is recognised
         self._sums: dict[str, Tensor | float] = {}  # alignment and uniformity, summed over the last epochs
         summed = self.count_steps(min(AVERAGED_EPOCHS, spec.schedule.epochs))
@@ -120,7 +120,7 @@ class Pretraining:
             self.after_step(step + 1)
 
     def _sum_alignment_and_uniformity(self, outputs: Outputs) -> None:
-        """Add the metrics of an update to their sums; an update that has overflowed in float16 is only counted."""
+        """Add the metrics of a step to their sums; a step that has overflowed in float16 is only counted."""
         metrics = alignment_and_uniformity(outputs, self.ranks)
         if metrics and self.state.loss_scaler:
             lost = torch.stack(list(metrics.values())).isnan().any()
@@ -142,12 +142,12 @@ class Pretraining:
         self.state.measures_next_gradient = True
 
     def brief_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics follow an update"
+        assert self._last is not None, "metrics are available only after a step"
         self._first_updates.check()
         return self.state.last_update_metrics(self._last[0])
 
     def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics follow an update"
+        assert self._last is not None, "metrics are available only after a step"
         state = self.state
         _, outputs = self._last
         metrics = self.brief_metrics()
@@ -236,8 +236,8 @@ def build_pretraining_state(
     schedule, optimizer = spec.schedule, spec.optimizer
     total = total_updates(schedule.epochs, images, schedule.batch_size)
     if total < 1:
-        length = f"{schedule.epochs} epochs of {images} images with an update batch of {schedule.batch_size}"
-        raise ValueError(f"{length} are less than one update")
+        length = f"{schedule.epochs} epochs of {images} images at batch size {schedule.batch_size}"
+        raise ValueError(f"{length} are less than one step")
     warmup = total_updates(schedule.warmup_epochs, images, schedule.batch_size)
     learning_rate = partial(
         warmup_and_decay,
@@ -294,8 +294,8 @@ def load_calibration_views(
 def calibrate_norms(encoder: nn.Module, views: Tensor) -> None:
     """Give each batch norm the statistics of `views`, and the weight and bias with which its output stays the same.
 
-    A trained encoder normalises with the running statistics of its old images, and a training with those of each batch.
-    On other images, or at another size, the switch to training mode alone would therefore change the features.
+    A trained encoder normalises with the running statistics of its old images, but training uses the statistics of each
+    batch. On other images, or at another size, the switch to training mode alone would therefore change the features.
 
     In eval mode, a layer computes slope * (x - running_mean) + bias, with slope = weight / sqrt(running_var + eps). The
     same line, written for the mean and variance of x, has weight = slope * sqrt(variance + eps), and its bias is larger

@@ -1,6 +1,6 @@
 """Schedules of the learning rate.
 
-Updates are counted from 0, and `total` is the number of updates (the paper's K).
+Steps are counted from 0, and `total` is the number of steps (the paper's K).
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from typing import Literal
 
 
 def total_updates(epochs: int, images: int, batch_size: int) -> int:
-    """Return the number of updates in `epochs` epochs (the paper's K); an update may contain images of two epochs."""
+    """Return the number of steps in `epochs` epochs (the paper's K); a step may contain images of two epochs."""
     return epochs * images // batch_size
 
 
 def cosine_decay(update: int, total: int, peak: float) -> float:
-    """Return a value that falls from `peak` to 0 as half a cosine wave, and stays 0 from update `total` on."""
+    """Return a value that falls from `peak` to 0 as half a cosine wave, and stays 0 from step `total` on."""
     return peak * (math.cos(math.pi * min(update / total, 1)) + 1) / 2
 
 

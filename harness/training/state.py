@@ -1,4 +1,4 @@
-"""Everything that a training keeps from one update to the next: the method, the optimizer and the step."""
+"""The state carried from one training step to the next: the method, the optimizer and the step counter."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ class TrainingState:
     Args:
         method: The method, whose networks must already be on the device of `ranks`.
         optimizer: The settings of the optimizer, except its learning rate.
-        learning_rate: A function that returns the learning rate for the number of an update, counted from 0.
-        total: The number of updates in the whole training.
+        learning_rate: A function that returns the learning rate for a step index, counted from 0.
+        total: The number of steps in the whole training.
         precision: The precision in which the networks compute.
         ranks: The position of this process among all processes.
 
@@ -52,13 +52,13 @@ class TrainingState:
         self.total = total
         self.ranks = ranks
         self.clip_norm = optimizer.clip_norm
-        self.step = 0  # the number of finished updates
-        self.peak_step = 0  # the update with the highest learning rate, which groups with a constant rate keep
+        self.step = 0  # the number of finished steps
+        self.peak_step = 0  # the step with the peak learning rate, used by `constant_rate` groups
         # how many of the last losses in a row were not finite; it stays on the device, and dates a divergence
         self.nonfinite_losses = torch.zeros((), dtype=torch.int64, device=ranks.device)
         self.measures_next_gradient = False
-        self._gradient_norm: Tensor | None = None  # of the last update, if it was measured
-        # a foreign network may leave parameters unused, and not the same ones in every process or update
+        self._gradient_norm: Tensor | None = None  # of the last step, if it was measured
+        # a foreign network may leave parameters unused, and not the same ones in every process or step
         self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
         method.autocast = partial(autocast_networks, precision, ranks.device)
@@ -127,9 +127,9 @@ class TrainingState:
             norm.set_views_per_batch(self.method, self.method.views_in_batch, usual=2)
 
     def last_update_metrics(self, loss: Tensor) -> dict[str, float]:
-        """Return the metrics of the last update, given its loss in this process; raise Diverged if it is not finite.
+        """Return the metrics of the last step, given its loss in this process; raise Diverged if it is not finite.
 
-        An update that overflowed in float16's forward pass was undone, and just has no loss. If the overflows go on,
+        A step that overflowed in float16's forward pass was undone, and just has no loss. If the overflows go on,
         the scale falls below MIN_SCALE, which is a divergence.
         """
         metrics = {
@@ -155,7 +155,7 @@ class TrainingState:
         if math.isfinite(metrics["loss"]):
             return False
         if self.loss_scaler and self.loss_scaler.overflow:
-            # the update was undone, but a training may be too short for its scale to fall below MIN_SCALE
+            # the step was undone, but a run may be too short for its scale to fall below MIN_SCALE
             return metrics["skipped_updates"] == self.total
         return True
 
@@ -193,9 +193,9 @@ def _is_layer_of_torch(module: nn.Module) -> bool:
 
 
 def seed_random_layers(seed: int, step: int, rank: int) -> None:
-    """Make the random numbers of an update follow from the run's seed and the update's number, on every device.
+    """Seed the random numbers of a step from the run's seed and the step index, on every device.
 
-    A resumed training therefore draws the same masks as an undisturbed one. Each process draws other masks for its
-    images, so a training with such layers depends on the number of processes, as it would on another seed.
+    A resumed run therefore draws the same masks as an uninterrupted run. Each process draws different masks for its
+    images, so a training run with such layers depends on the number of processes, as it would on another seed.
     """
     torch.manual_seed(int(np.random.SeedSequence([seed, step, rank]).generate_state(1)[0]))

@@ -1,4 +1,4 @@
-"""One update of any method."""
+"""The training step, shared by all methods."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from harness.training.state import TrainingState
 
 
 def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) -> tuple[Tensor, Outputs]:
-    """Execute the next update; return the mean loss and the method's outputs for the images of this process.
+    """Run one optimizer step; return the mean loss and the method's outputs for the images of this process.
 
-    A micro-batch holds the arguments of the method's `loss`, such as two views. Most updates have a single one. With
+    A micro-batch holds the arguments of the method's `loss`, such as two views. Most steps have one micro-batch. With
     several, as in the paper's Table 16, their gradients are accumulated, and each has its own batch statistics.
     """
     method, optimizer, ranks, scaler = state.method, state.optimizer, state.ranks, state.loss_scaler
@@ -38,13 +38,13 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
         rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)
         part["lr"] = rate * part["multiplier"]
     with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
-        state.measure_gradient()  # it is now that of the whole update, without float16's scale
+        state.measure_gradient()  # the gradient is now accumulated, averaged and unscaled
         if state.clip_norm is not None:
             torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
         optimizer.step()
 
-        # Batch norm's running statistics move once per update, by the mean over the micro-batches of all processes.
-        # If SyncBatchNorm spans the whole update, all processes have the same statistics already.
+        # Batch norm's running statistics are updated once per step, with the mean over the micro-batches of all
+        # processes. If SyncBatchNorm spans the whole batch, all processes have the same statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
     method.outputs = {}
     for name in outputs[0]:
@@ -53,6 +53,6 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
         method.after_update(state.step, state.total)
     state.step += 1
     mean_loss = torch.stack(losses).mean()
-    # a finite loss sets the count back to 0; an `if` would wait for the GPU
+    # a finite loss resets the count; an `if` would force a GPU synchronisation
     state.nonfinite_losses = (state.nonfinite_losses + 1) * ~mean_loss.isfinite()
     return mean_loss, method.outputs

@@ -40,9 +40,9 @@ class DepthRegression(NetworkMethod[DepthNetwork]):
 
 
 class DepthTraining(DenseTask[DepthNetwork]):
-    """Trains a depth network, and tests it once after the last update.
+    """Trains a depth network, and tests it once after the last step.
 
-    Batch norm uses the statistics of the whole update batch in training, and the running statistics in the test.
+    Batch norm uses the statistics of the whole batch in training, and the running statistics in the test.
     """
 
     name = "depth"
@@ -75,7 +75,7 @@ class DepthTraining(DenseTask[DepthNetwork]):
         self.train_on(step, [(self._normalise_images(batch), batch.depths)], batch.numbers)
 
     def score(self, seal: Seal) -> EvaluationResult:
-        """Open the test split, and return the scores of the network after the last update."""
+        """Open the test split, and return the scores of the network after the last step."""
         return score_only_candidate(self.spec, self._score_test_split, seal, self.ranks)
 
     def _normalise_images(self, batch: DepthBatch) -> Tensor:

@@ -20,10 +20,10 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
 
     Attributes:
         frame: the height and width to which images are resized.
-        crop: the height and width of the central part of the image that is used.
-        flip_prob, grayscale_prob: the probabilities that a training image is flipped, and that it is converted to grey.
-        brightness, hue: the largest amounts by which brightness and hue are raised or lowered.
-        saturation: the range of the factor by which the saturation is multiplied.
+        crop: the height and width of the centre crop.
+        flip_prob, grayscale_prob: the probabilities of a horizontal flip and of conversion to grayscale.
+        brightness, hue: the maximum brightness and hue shifts.
+        saturation: the range of the saturation factor.
         warmup_fraction: the fraction of `steps` over which the learning rate rises from 0 to `learning_rate`.
         decay: `cosine` lowers the learning rate to 0 after the warm-up; `none` keeps it constant.
 

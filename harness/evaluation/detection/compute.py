@@ -67,11 +67,11 @@ class BoxDetection(NetworkMethod[FasterRCNN]):
 
 
 class DetectionTraining(DenseTask[FasterRCNN]):
-    """Trains Faster R-CNN on boxes, and tests it once after the last update.
+    """Trains Faster R-CNN on boxes, and tests it once after the last step.
 
-    The loss of an update is the mean of the losses of its images, which pass through the network one at a time. Batch
+    The loss of a step is the mean of the losses of its images, which pass through the network one at a time. Batch
     norm keeps the statistics of pretraining. The random numbers of an image depend only on the seed, the epoch and the
-    image's number. An image's loss therefore depends neither on the other images of the update, nor on the number of
+    image's number. An image's loss therefore depends neither on the other images in the batch, nor on the number of
     processes. `ranks` must come from Ranks.join(batch, 1), so that images do not share batch statistics. Objects that
     are marked as difficult are used in training, but ignored in the test.
     """
@@ -91,8 +91,8 @@ class DetectionTraining(DenseTask[FasterRCNN]):
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(torch.get_default_dtype())
         super().__init__(spec, feed, BoxDetection(network), dataset, ranks, meter)
-        # With fixed statistics, batch norm does not scale growing activations back. One step that is too long then
-        # makes the next gradient longer still, and the loss overflows within a few updates.
+        # With fixed statistics, batch norm does not scale growing activations back. One step that is too large then
+        # makes the next gradient larger still, and the loss overflows within a few steps.
         self.state.clip_norm = spec.max_gradient_norm
 
     def learning_rate(self, step: int) -> float:
@@ -110,7 +110,7 @@ class DetectionTraining(DenseTask[FasterRCNN]):
         return dict(zip(LOSS_NAMES, self.ranks.average(outputs["losses"].mean(0)).tolist(), strict=True))
 
     def score(self, seal: Seal) -> EvaluationResult:
-        """Open the test split, and return the scores of the network after the last update."""
+        """Open the test split, and return the scores of the network after the last step."""
         return score_only_candidate(self.spec, self._score_test_split, seal, self.ranks)
 
     def _draw_example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
@@ -207,7 +207,9 @@ class DetectionTally:
         objects = self._objects.tolist()
         counted = [label for label, number in enumerate(objects) if number]
         if not counted:
-            raise DataError("no image has an object that is not difficult, so there is no precision to average")
+            raise DataError(
+                "all objects are marked as difficult, or there are none, so there is no precision to average"
+            )
         return {"ap50": sum(self._average_precision(label, objects[label]) for label in counted) / len(counted)}
 
     def _average_precision(self, label: int, objects: int) -> float:

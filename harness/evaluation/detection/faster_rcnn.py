@@ -52,7 +52,7 @@ class FasterRCNN(nn.Module):
     """Proposes regions that may show an object, from the encoder's second-last stage, and classifies each region.
 
     The last stage of the encoder processes 14 x 14 positions of each region. The averaged output of the last stage
-    gives the class of the region and a correction of its box. An update has few images, so the encoder's batch norms
+    gives the class of the region and a correction of its box. A batch has few images, so the encoder's batch norms
     keep the running statistics of pretraining even in training. The scales and offsets of the encoder's batch norms are
     trained.
 

@@ -45,12 +45,12 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     Attributes:
         edges: in training, the range of lengths to which the longest side of an image is resized, in pixels.
         test_edge: in the test, the length to which the longest side of an image is resized, in pixels.
-        anchors: the sizes of the boxes with which the search for objects starts, in pixels.
-        frozen: whether the weights of the encoder stay unchanged, except in the box head.
-        drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
-        samples: the number of regions per image with which the box head is trained.
-        warmup_steps: the number of updates over which the learning rate rises from 0.
-        max_gradient_norm: if the gradient of an update is longer, it is scaled down to this length; None for no limit.
+        anchors: the anchor box sizes, in pixels.
+        frozen: whether to freeze the encoder, except for the box head.
+        drops: when to divide the learning rate by 10, as fractions of `steps`.
+        samples: the number of regions per image sampled to train the box head.
+        warmup_steps: the number of learning rate warm-up steps.
+        max_gradient_norm: the gradient norm is clipped to this value; None disables clipping.
 
     """
 

@@ -33,7 +33,7 @@ from harness.training.state import seed_random_layers
 class Finetuning(FinetuneTask[Classifier]):
     """Trains an encoder and a linear classifier on labels.
 
-    Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
+    Batch norm uses the statistics of the whole batch in training, and the running statistics for scores.
     """
 
     name = "finetune"
@@ -97,26 +97,28 @@ class NearChanceError(Diverged):
 
     def __init__(self, updates: int, score: float, chance: float) -> None:
         super().__init__(updates, {})
-        self.args = (f"ended at update {updates}: {score:.1f} on validation images, where chance is {chance:.1f}",)
+        self.args = (
+            f"stopped early at step {updates}: {score:.1f} on validation images, where chance is {chance:.1f}",
+        )
 
 
 def count_updates(spec: FinetuneSpec, images: int) -> int:
-    """Return the number of updates: either `steps` of the spec, or its epochs converted to updates."""
+    """Return the number of steps: either `steps` of the spec, or its epochs converted to steps."""
     if spec.steps is not None:
         return spec.steps
     assert spec.epochs is not None, "a spec must have either epochs or steps"
     total = total_updates(spec.epochs, images, spec.batch_size)
     if total < 1:
         raise ValueError(
-            f"{spec.epochs} epochs of {images} images with a batch of {spec.batch_size} are less than one update"
+            f"{spec.epochs} epochs of {images} images at batch size {spec.batch_size} are less than one step"
         )
     return total
 
 
 def batch_norm_momentum(steps: float, images: int, batch: int) -> float:
-    """Return the weight that an update's batch statistics get in the running statistics.
+    """Return the weight that a step's batch statistics get in the running statistics.
 
-    If n is `steps` and s is the number of updates per epoch, the paper gives the old running statistics a weight of
+    If n is `steps` and s is the number of steps per epoch, the paper gives the old running statistics a weight of
     max(1 - n / s, 0.9), and the statistics of the new batch the remaining weight, min(n / s, 0.1).
     """
     return min(steps * batch / images, 0.1)

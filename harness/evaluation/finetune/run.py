@@ -37,7 +37,9 @@ def retrain_candidate(run: Run, spec: FinetuneSpec) -> Callable[[], dict[str, fl
 def load_candidate(run: Run, spec: FinetuneSpec, file: Path) -> Callable[[], dict[str, float]]:
     """Load the network that the best candidate has saved, and return the function that tests it."""
     network = Classifier(run.load_encoder(), run.dataset.classes)
-    network.load_state_dict(load_tensors(file, "retire its run, and the next sweep trains it again"))
+    network.load_state_dict(
+        load_tensors(file, "retire its run with `harness clean --retire`; the next sweep will retrain it")
+    )
     scorer = Scorer(run.dataset, spec.data.image_size, run.ranks, run.observer.meter, spec.data.style)
     return partial(scorer.score_network, network.to(run.ranks.device), spec.data.test)
 

@@ -25,18 +25,18 @@ _LIST_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
 class FinetuneSpec(CandidateSpec):
     """Trains the whole network on labelled images, and scores it on validation images to compare hyperparameters.
 
-    The learning rate is multiplied by batch / 256, and falls to 0 along a cosine, without warm-up. Batch statistics are
+    The learning rate is scaled by batch size / 256, with cosine decay to 0 and without warm-up. Batch statistics are
     computed over `batch_size` images.
 
     Attributes:
-        epochs: the length of the training. Only a training with `epochs` saves its network for a later test.
-        steps: the number of updates. It takes the place of `epochs` if these are None, and in a rehearsal.
-        statistics_steps: how fast the running statistics of batch norm change. If `statistics_steps` is n, each update
-            gives the old running statistics a weight of max(1 - n / updates per epoch, 0.9). If `statistics_steps` is
+        epochs: the number of training epochs. Only a run with `epochs` saves its network for a later test.
+        steps: the number of optimizer steps, used if `epochs` is None and in smoke tests.
+        statistics_steps: how fast the running statistics of batch norm change. If `statistics_steps` is n, each step
+            gives the old running statistics a weight of max(1 - n / steps per epoch, 0.9). If `statistics_steps` is
             None, the old running statistics have a weight of 0.9.
-        hopeless_points: end the training after half of its updates if the validation score is less than this many
-            percentage points above random guessing. A training that ends early has no score. The paper does not mention
-            that trainings are ended early.
+        hopeless_points: stop training halfway if the validation score is less than this many
+            percentage points above chance. A run that stops early has no score. The paper does not mention early
+            stopping.
 
     """
 
@@ -99,16 +99,16 @@ class FinetuneGrid(CandidateGrid):
     lists these values. `FinetuneSpec` and `ChoiceSpec` say more about the settings.
 
     Attributes:
-        steps: the number of updates, if `epochs` is left out.
+        steps: the number of optimizer steps, if `epochs` is not set.
         over_learning_rate: whether the weight decay of a candidate is divided by its learning rate.
-        learning_rates: the learning rates to try, for a batch of 256 images.
+        learning_rates: the learning rates to try, for a batch size of 256.
         weight_decays: the weight decays to try.
-        epochs: the lengths of the training to try.
-        batch_size: the number of images in an update of the weights.
-        momentum: the decay rate of the optimizer's momentum.
-        statistics_steps: how fast the running statistics of batch norm change; None gives the old ones a weight of 0.9.
-        hopeless_points: a candidate ends halfway if it is less than this many points above random guessing.
-        precision: the number format in which the networks compute.
+        epochs: the numbers of epochs to try.
+        batch_size: the number of images per optimizer step.
+        momentum: the optimizer's momentum.
+        statistics_steps: n in the batch norm momentum min(n / steps per epoch, 0.1); None gives 0.1.
+        hopeless_points: stop a candidate halfway if it scores less than this many points above chance.
+        precision: the floating-point precision of the networks.
 
     """
 
@@ -146,7 +146,7 @@ class FinetuneGrid(CandidateGrid):
             raise StructureError("over_learning_rate", "has no effect if every weight decay is 0; leave it out")
         _check_training_images(self.data)
         if self.retrain is not None and self.data.train != "train":
-            problem = f"{self.retrain} requires candidates that train on train, not on {self.data.train}; leave it out"
+            problem = f"{self.retrain} requires data.train to be train, not {self.data.train}; leave it out"
             raise StructureError("retrain", problem)
 
     def _check_length(self) -> None:
@@ -166,7 +166,7 @@ def _check_training_images(data: RandomCropData) -> None:
     Validation and test images are not valid. The name of a list of images must end in a percentage, as in `simclr-1`.
     """
     if any(part in ("valid", "test") for part in data.train.split("+")):
-        problem = f"{data.train} holds images of {data.select} or {data.test}, used for selection and testing"
+        problem = f"{data.train} includes images from {data.select} or {data.test}, used for selection and testing"
         raise StructureError("data.train", f"{problem}; use train, or a list such as balanced-10")
     share = _LIST_NAME.fullmatch(data.train)
     if data.train != "train" and (share is None or not 0 < float(share[1]) <= 100):

@@ -31,7 +31,7 @@ VOTE_BATCH = 256  # number of images whose neighbours are searched together
 # the multiply-adds of a ResNet-50 for one pixel, by which the progress of votes is weighed against that of features
 PIXEL_MULTIPLY_ADDS = 80_000
 CHUNK_IMAGES = 1 << 14  # number of training images that are compared at a time, which limits the memory
-NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
+NEIGHBOURS, TEMPERATURE = 20, 0.07  # for the online kNN monitor during pretraining
 MOST_ONLINE_IMAGES = 100_000  # their features must fit on every GPU beside the pretraining: 0.4 GB for a ResNet-50
 
 
@@ -121,10 +121,10 @@ def _vote_weight(spec: KnnSpec, cache: FeatureCache) -> float:
 
 
 def max_online_images(spec: PretrainSpec) -> int:
-    """Return how many images of a split a measurement during a pretraining uses at most.
+    """Return the maximum number of images per split for an online kNN measurement.
 
     Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
-    training, therefore cost less than 1 % of it. Very short trainings pay more, so that enough neighbours remain.
+    training, therefore cost less than 1 % of it. Very short runs pay more, so that enough neighbours remain.
     """
     facts = dataset_facts(spec.data.dataset)
     affordable = spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid")

@@ -21,11 +21,11 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     """Classifies images by a weighted vote of the training images with the most similar features.
 
     Attributes:
-        neighbours: the numbers of voting images to try.
+        neighbours: the values of k to try.
         temperature: the weight of a vote is exp(cosine similarity / temperature).
         precision: the precision of the encoder, in which the features of the training images are also stored.
-        crop: the central square that the encoder gets: `224/256` of the shorter side, as in the linear evaluation, or
-            the `largest` one, as in the logistic regression.
+        crop: the centre crop: `224/256` of the shorter side, as in the linear evaluation, or
+            the `largest` square, as in the logistic regression.
 
     """
 

@@ -83,7 +83,7 @@ class LinearProbe:
         self.norm = nn.BatchNorm1d(encoder.features, eps=1e-6, affine=False) if spec.batch_norm else nn.Identity()
         self.norm.to(self.device)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter, spec.data.style)
-        self._last: tuple[int, Tensor] | None = None  # the number of the last update, and the loss of each head
+        self._last: tuple[int, Tensor] | None = None  # the index of the last step, and the loss of each head
 
     def feed(self, first: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield features and labels; if several evaluations train together, the features are computed only once."""
@@ -94,7 +94,7 @@ class LinearProbe:
 
     def _encode(self, view: Tensor) -> Tensor:
         """Return the features of images in the dtype of the heads, whatever the precision of the encoder."""
-        if self.spec.precision == "float64":  # the images for scores come in float32
+        if self.spec.precision == "float64":  # validation and test images arrive in float32
             view = view.double()
         features: Tensor = self.encoder(view)
         return features.to(self.heads[0].weight.dtype)
@@ -129,14 +129,14 @@ class LinearProbe:
         return self._feed.stalled_ms()
 
     def measure_next_gradient(self) -> None:
-        """Measure nothing: each head has a gradient and a learning rate of its own."""
+        """Do nothing: each head has a separate gradient, so there is no single norm to report."""
 
     def brief_metrics(self) -> dict[str, float]:
         return self.last_metrics()
 
     def last_metrics(self) -> dict[str, float]:
         """Return the lowest loss of all heads; raise Diverged if no head has a finite loss."""
-        assert self._last is not None, "metrics follow an update"
+        assert self._last is not None, "metrics are available only after a step"
         step, own_losses = self._last
         losses = self.ranks.average(own_losses)
         finite = losses[torch.isfinite(losses)]

@@ -1,4 +1,4 @@
-"""Execute a linear evaluation."""
+"""Run a linear evaluation."""
 
 from __future__ import annotations
 

@@ -31,8 +31,8 @@ class LinearData(RandomCropData):
     """The splits for training, for choosing the best learning rate, and for the test of a linear evaluation.
 
     Attributes:
-        view: augmentations of the pretraining that are also applied to training images. If the view has its own crop
-            or flip, `crop_scale` and `flip_prob` follow it, unless they are set too.
+        view: pretraining augmentations that are also applied to training images. If the view sets a crop or flip, its
+            values become the defaults for `crop_scale` and `flip_prob`.
 
     """
 
@@ -45,23 +45,23 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     """Trains a linear classifier on frozen features for each learning rate, and tests the best of them.
 
     Attributes:
-        learning_rates: the learning rates to try. With `sgd` and `lars`, they are multiplied by batch / 256, and fall
-            to 0 along a cosine, without warm-up. With `adam`, they are constant, as in the RAFT paper.
+        learning_rates: the learning rates to try. With `sgd` and `lars`, they are scaled by batch size / 256, with
+            cosine decay to 0 and no warm-up. With `adam`, they are constant, as in the RAFT paper.
         logit_clip: if it is set to a number a, training uses a * tanh(logits / a) in place of the logits (Table 7).
         logit_penalty: the weight of the mean squared logit (after clipping, if any) in the loss.
-        batch_norm: whether a batch norm without scale and offset precedes the classifiers, as is usual for a ViT (He et
-            al. 2022, arXiv 2111.06377), whose features may differ only slightly between images.
+        batch_norm: whether a batch norm without affine parameters precedes the classifiers, as is usual for a ViT (He
+            et al. 2022, arXiv 2111.06377), whose features may differ only slightly between images.
         augment: whether training images are augmented. If not, the probe trains on the central `crop` of each image,
             whose features are computed only once; `data.crop_scale`, `data.flip_prob` and `data.view` do not apply.
-        crop: the central square of the images that are not augmented: `224/256` of the shorter side, or the `largest`
-            one, which is all of a square image.
+        crop: the centre crop for images that are not augmented: `224/256` of the shorter side, or the `largest` square
+            that fits.
         precision: the precision of the frozen encoder; the linear classifiers always use float32.
         epochs: the number of passes over the training images.
-        batch_size: the number of images in an update of the weights.
-        optimizer: the algorithm that trains the classifiers: `sgd` with Nesterov momentum, `adam`, or `lars` with a
-            trust of 0.001, which scales the biases too, as in SimSiam's release.
-        weight_decay: the factor by which the weights and biases are added to their gradient.
-        momentum: the decay rate of the optimizer's momentum.
+        batch_size: the number of images per optimizer step.
+        optimizer: the classifiers' optimizer: `sgd` with Nesterov momentum, `adam`, or `lars` with a
+            trust coefficient of 0.001, which scales the biases too, as in SimSiam's official code.
+        weight_decay: the weight decay (L2 penalty), applied to weights and biases.
+        momentum: the optimizer's momentum.
 
     """
 
@@ -146,13 +146,13 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
         checkpoints = PARAMETER_BYTES * 4 * heads
         if self.augment:
             return Workload(shape, flops, checkpoints)
-        # its speed is far from that of a probe with augmentations, so neither must be predicted from the other
+        # cached and augmented probes run at very different speeds, so their costs are predicted separately
         shape = replace(shape, kind="linear (cached)")
         cached = feature_bytes(self.precision, facts.images(self.data.train), encoder.features)
         return Workload(shape, flops, checkpoints, cached)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
-        """Add the cached features, which each GPU has twice while the splits are joined, and the cache's encoder."""
+        """Add the cached features (held twice per GPU while splits are concatenated) and the cache's encoder."""
         usual = super().gpu_bytes(costs, others, workers, recomputes)
         if self.augment:
             return usual

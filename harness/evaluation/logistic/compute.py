@@ -147,7 +147,9 @@ class LogisticEvaluation:
             self._resumed_at = len(self.strengths)
         self._observer.resumed(self._resumed_at)
         if choice is not None and choice["candidates"] != list(self._candidates):
-            raise SealError("the recorded choice was made among other strengths; retire the run to choose again")
+            raise SealError(
+                "the recorded choice used different regularisation strengths; retire the run to choose again"
+            )
         return choice
 
     @property

@@ -122,7 +122,7 @@ def check_inputs(features: Tensor, labels: Tensor, classes: int, strengths: Sequ
     if not torch.isfinite(features).all():
         raise ValueError("features are not finite, so no logistic regression fits them (did training diverge?)")
     if labels.ndim == 1 and not 0 <= int(labels.min()) <= int(labels.max()) < classes:
-        raise ValueError(f"a label is not among the {classes} classes, which count from 0")
+        raise ValueError(f"a label is not among the {classes} classes, which are numbered from 0")
     if labels.ndim == 2 and labels.shape[1] != classes:
         raise ValueError(f"an image has {labels.shape[1]} flags, but there are {classes} classes")
     if not all(0 < strength < math.inf for strength in strengths):

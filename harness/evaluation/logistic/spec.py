@@ -56,7 +56,7 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
 
     Attributes:
         cross_validate_below: with fewer training and validation images than this, lambda is chosen by stratified
-            five-fold cross-validation on all of them, because so small a validation split would choose by chance.
+            five-fold cross-validation on all of them, because such a small validation split is too noisy.
 
     """
 

@@ -40,7 +40,7 @@ class PixelClassification(NetworkMethod[FCN]):
 class SegmentationTraining(DenseTask[FCN]):
     """Trains a segmentation network on masks.
 
-    Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
+    Batch norm uses the statistics of the whole batch in training, and the running statistics for scores.
     """
 
     name = "segmentation"

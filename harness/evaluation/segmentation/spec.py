@@ -30,10 +30,10 @@ class SegmentationSpec(CandidateSpec):
     """Trains a segmentation network, and scores it by mean IoU on validation images to compare learning rates.
 
     Attributes:
-        crop: the side of the square that is cut from an image, in pixels.
-        scales: the range of the factor by which an image is resized before the square is cut out.
-        learning_rate: the learning rate, which is not multiplied by the batch size.
-        drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
+        crop: the size of the square crop, in pixels.
+        scales: the range of the scale factor applied before cropping.
+        learning_rate: the learning rate, which is not scaled with the batch size.
+        drops: when to divide the learning rate by 10, as fractions of `steps`.
 
     """
 
@@ -72,16 +72,16 @@ class SegmentationGrid(CandidateGrid):
     Each learning rate gives a candidate, which is a `SegmentationSpec`.
 
     Attributes:
-        crop: the side of the square that is cut from an image, in pixels.
-        scales: the range of the factor by which an image is resized before the square is cut out.
-        flip_prob: the probability that a training image is flipped from left to right.
-        learning_rates: the learning rates to try, which are not multiplied by the batch size.
-        drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
-        steps: the number of updates.
-        batch_size: the number of images in an update of the weights.
-        momentum: the decay rate of the optimizer's momentum.
-        weight_decay: the factor by which the weights are added to their gradient.
-        precision: the number format in which the networks compute.
+        crop: the size of the square crop, in pixels.
+        scales: the range of the scale factor applied before cropping.
+        flip_prob: the probability of a horizontal flip.
+        learning_rates: the learning rates to try, which are not scaled with the batch size.
+        drops: when to divide the learning rate by 10, as fractions of `steps`.
+        steps: the number of optimizer steps.
+        batch_size: the number of images per optimizer step.
+        momentum: the optimizer's momentum.
+        weight_decay: the weight decay (L2 penalty).
+        precision: the floating-point precision of the networks.
 
     """
 
@@ -113,7 +113,7 @@ class SegmentationGrid(CandidateGrid):
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "mask")
         if self.data.train != "train":
-            problem = f"{self.data.train} holds images of {self.data.select}, used for selection; use train"
+            problem = f"{self.data.train} includes images from {self.data.select}, used for selection; use train"
             raise StructureError("data.train", problem)
 
 
