@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Measure the speed of training updates on one GPU, in under eight minutes: `bench/gpu.sh FOLDER` in the checkout. The
+# Measure the speed of training steps on one GPU, in under eight minutes: `bench/gpu.sh FOLDER` in the checkout. The
 # script needs only torch and torchvision. For comparisons, it also installs bench/requirements.txt into .venv/bench if
-# it can. The most important measurements come first, because those for which no time is left are left out.
+# it can. The most important measurements come first, because the rest are skipped when time runs out.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 folder=${1:?where the JSON files go}
@@ -14,11 +14,11 @@ end=$((SECONDS + 460))
   echo "bench/gpu.sh: bench/requirements.txt cannot be installed, so some results may be left out" >&2
 export PYTHONPATH=$PWD/.venv/bench${PYTHONPATH:+:$PYTHONPATH}
 
-# Arguments: the name of the JSON file, then the options of bench/step.py. Earlier results are kept if the time is over.
+# Arguments: the name of the JSON file, then the options of bench/step.py. Earlier results are kept if time runs out.
 measure() {
   [ $((end - SECONDS)) -gt 20 ] || { echo "bench/gpu.sh: no time is left for $1" >&2; return; }
   timeout $((end - SECONDS)) "$python" -W ignore -m bench.step --turns 3 --seconds 0.5 --json "$folder/$1.json" "${@:2}" ||
-    echo "bench/gpu.sh: $1 did not end well" >&2
+    echo "bench/gpu.sh: $1 failed or timed out" >&2
 }
 measure compared --encoder resnet50 --batch 256 --feed
 measure resnet18 --encoder resnet18 --size 96 --batch 512 --feed

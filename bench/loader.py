@@ -364,7 +364,7 @@ def format_report(
     measured = [figures for figures in medians.values() if "all_wall" in figures]
     quiet = sum(figures["all_quiet"] for figures in measured)
     return [
-        f"{facts['cpu']}, {cores} cores; medians of {rounds} rounds, taken in turn; batches of 64",
+        f"{facts['cpu']}, {cores} cores; medians of {rounds} rounds, interleaved; batches of 64",
         "one core: images per CPU second; all cores: images per second of wall time",
         f"on all cores {quiet:.0f} of {rounds * len(measured)} rounds were undisturbed; ~ marks disturbed results",
         *format_table("Decode, two crops of 224 pixels, flip: uint8", CROP_LOADERS, medians, cores),

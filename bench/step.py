@@ -1,7 +1,7 @@
-"""Compare the speed of a pretraining's update with other implementations: `make bench-step [JSON=FILE]`.
+"""Compare the speed of a pretraining step with other implementations: `make bench-step [JSON=FILE]`.
 
 The benchmark needs only torch and torchvision, and leaves out measurements for which other packages are missing. The
-benchmark measures the harness's update (compiled on a GPU), the update from lightly's documentation if lightly is
+benchmark measures the harness's step (compiled on a GPU), the step from lightly's documentation if lightly is
 installed, and BYOL written with torch's own layers and DistributedDataParallel. All implementations train equal
 networks on the same tensors. Measurements alternate, so that other load on the machine affects all implementations
 equally, and each result is the median of several measurements.
@@ -56,10 +56,10 @@ NETWORK_SIZES = {
     "resnet18": (64, 4096, 256),
     "resnet_tiny": (16, 256, 16),
 }
-# The bytes that a compiled update in bfloat16 reads and writes in GPU memory: for each pixel of an image, and once for
+# The bytes that a compiled step in bfloat16 reads and writes in GPU memory: for each pixel of an image, and once for
 # the weights. These numbers follow from the counts of bench/step_cost.py for two batch sizes.
 MOVED = {"resnet50": (21e3, 2e9), "resnet18": (4.87e3, 2e9), "resnet_tiny": (2e3, 0.05e9)}
-# for each pixel, an update in float32 accesses 1.8 times as many bytes as in bfloat16, as bench/step_cost.py counts
+# for each pixel, a step in float32 accesses 1.8 times as many bytes as in bfloat16, as bench/step_cost.py counts
 FLOAT32 = 1.8
 PHASES = ("gradient exchange", "optimizer", "target network", "running statistics")
 
@@ -74,7 +74,7 @@ def build_spec(encoder: str, size: int, heads: tuple[int, int], batch: int, prec
 def build_own_steps(
     spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device, *, compiled: bool
 ) -> dict[str, Step]:
-    """Return functions that execute the harness's whole update, and parts of it.
+    """Return functions that run the harness's whole step, and parts of it.
 
     The exchange of gradients is measured in a single process: the gradients are packed and unpacked, but there are no
     gradients of other processes to add.
@@ -102,7 +102,7 @@ def build_own_steps(
 
 
 def build_augmentation_steps(spec: PretrainSpec, device: torch.device) -> dict[str, Step]:
-    """Return two functions: one copies the crops of an update to the device, and the other augments them there."""
+    """Return two functions: one copies the crops of a step to the device, and the other augments them there."""
     batch, size = spec.schedule.batch_size, spec.data.image_size
     index = torch.arange(batch).numpy()
     sides = {"height": size, "width": size}
@@ -181,7 +181,7 @@ def draw_noise_views(spec: PretrainSpec, device: torch.device) -> tuple[Tensor, 
 
 
 def predict_limits(spec: PretrainSpec, device: torch.device) -> dict[str, float | None]:
-    """Return the memory that an update needs, and the images/s that the device allows; None if unknown."""
+    """Return the memory that a step needs, and the images/s that the device allows; None if unknown."""
     try:
         from harness.launch.cost import read_network_costs  # noqa: PLC0415
         from harness.launch.machines import find_machine, find_machine_name  # noqa: PLC0415  # imports PyYAML
@@ -216,7 +216,7 @@ def roofline_speed(spec: PretrainSpec, machine: Machine) -> float | None:
 def measure_network(
     encoder: str, size: int | None, batch: int, precision: Precision, device: torch.device, chosen: argparse.Namespace
 ) -> dict[str, Any]:
-    """Measure an update of one network in every implementation, and the parts of the harness's own update."""
+    """Measure a step of one network in every implementation, and the parts of the harness's own step."""
     usual, hidden, outputs = NETWORK_SIZES[encoder]
     size = size or usual
     spec = build_spec(encoder, size, (hidden, outputs), batch, precision)
@@ -286,11 +286,11 @@ def main() -> None:
     options = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     options.add_argument("--device", default="cuda:0" if torch.cuda.is_available() else "cpu")
     options.add_argument("--encoder", nargs="+", choices=list(NETWORK_SIZES), help="the default depends on the device")
-    options.add_argument("--batch", type=int, nargs="+", help="images per update; default: 64 on a CPU, 256 on a GPU")
+    options.add_argument("--batch", type=int, nargs="+", help="batch size; default: 64 on a CPU, 256 on a GPU")
     options.add_argument("--size", type=int, help="image size in pixels; the default depends on the encoder")
     options.add_argument("--precision", nargs="+", help="default: float32 on a CPU, bfloat16 on a GPU")
     options.add_argument("--alone", action="store_true", help="measure only the harness")
-    options.add_argument("--feed", action="store_true", help="also measure updates with JPEGs from a file")
+    options.add_argument("--feed", action="store_true", help="also measure training steps with JPEGs from a file")
     options.add_argument("--turns", type=int, default=7)
     options.add_argument("--seconds", type=float, default=1.0, help="shortest duration of each measurement")
     options.add_argument("--json", type=Path)

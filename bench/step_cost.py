@@ -1,4 +1,4 @@
-"""Estimate the speed of updates on a GPU without using one: `python bench/step_cost.py` prints kernels and images/s.
+"""Estimate the speed of steps on a GPU without using one: `python bench/step_cost.py` prints kernels and images/s.
 
 The harness's own training step is executed on tensors that have shapes but no data. Torch's compiler translates the
 compiled blocks for a simulated GPU, so that kernels are counted as the compiler would fuse them. Each operator that is
@@ -277,7 +277,7 @@ class Reckoning(TorchDispatchMode):
 
 
 def fake_state(spec: PretrainSpec, mode: FakeTensorMode) -> TrainingState:
-    """Return the state of a pretraining whose tensors have shapes but no data."""
+    """Return the state of a pretraining run whose tensors have shapes but no data."""
     ranks = Ranks.join(spec.schedule.batch_size, spec.schedule.bn_batch_size)
     state = build_pretraining_state(spec, images=1 << 20, classes=1000, ranks=ranks)
     for network in state.networks:
@@ -297,7 +297,7 @@ def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
 
 
 def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], int]:
-    """Return the kernels of one process in an update, and how often the processes exchange data during the update."""
+    """Return the kernels of one process in a step, and how often the processes exchange data during the step."""
     mode = FakeTensorMode(allow_non_fake_inputs=True)
     state = fake_state(spec, mode)
     reckoning = Reckoning()
@@ -329,7 +329,7 @@ IMAGE = 113e3  # bytes of an image file
 def scaling(
     kernels: list[Kernel], messages: int, images: int, gpu: Machine, update: int, host_s: float
 ) -> Iterator[dict[str, Any]]:
-    """Estimate the time of an update on 1 to 64 GPUs, given the kernels that process `images` images on one GPU."""
+    """Estimate the time of a step on 1 to 64 GPUs, given the kernels that process `images` images on one GPU."""
     gradients = 4 * sum(parameter.numel() for parameter in ResNet("resnet50").parameters())
     for gpus in (1, 2, 4, 8, 16, 32, 64):
         passes = max(1, update // gpus // AT_ONCE)
@@ -346,14 +346,14 @@ def scaling(
         speed = update / seconds
         yield {
             "GPUs": gpus,
-            "images a GPU": f"{passes} x {own}" if passes > 1 else own,
+            "images per GPU": f"{passes} x {own}" if passes > 1 else own,
             "computing, ms": round(1e3 * passes * computing, 1),
             "statistics, ms": round(1e3 * statistics, 1),
             "gradients, ms": round(1e3 * exchange, 1),
             "host, ms": round(1e3 * passes * host_s, 1),
             "images/s": round(speed),
-            "a GPU": round(speed / gpus),
-            "cores a GPU": round(speed / gpus / CROPPED, 1),
+            "per GPU": round(speed / gpus),
+            "cores per GPU": round(speed / gpus / CROPPED, 1),
             "storage, GB/s": round(speed * IMAGE / 1e9, 1),
         }
 
@@ -365,7 +365,7 @@ def main() -> None:
     options.add_argument("--precision", default="bfloat16")
     options.add_argument("--eager", action="store_true", help="do not compile the networks")
     options.add_argument("--json", action="store_true", help="print one line of JSON")
-    options.add_argument("--scaling", choices=list(GPUS), help="print the speed of 4096-image updates on 1 to 64 GPUs")
+    options.add_argument("--scaling", choices=list(GPUS), help="print the speed at batch size 4096 on 1 to 64 GPUs")
     options.add_argument("--table", default="5b")
     options.add_argument("--cell", default="byol")
     options.add_argument("--profile", default="imagenet")

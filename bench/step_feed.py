@@ -1,4 +1,4 @@
-"""Measure training updates for `bench/step.py`, on JPEGs that are read from a file, decoded, cropped and augmented."""
+"""Measure training steps for `bench/step.py`, on JPEGs that are read from a file, decoded, cropped and augmented."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import VIEW, initial_state
 
 COLOURS = IMAGENET_MEAN, IMAGENET_STD
-UPDATES, FIRST = 12, 3  # the number of updates that are measured, and of earlier updates in which kernels are compiled
+UPDATES, FIRST = 12, 3  # the number of steps that are measured, and of earlier steps in which kernels are compiled
 
 
 def photographs(folder: Path, batch: int) -> Path:
@@ -47,7 +47,7 @@ def photographs(folder: Path, batch: int) -> Path:
 
 
 def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[str, float]:
-    """Return the training speed on JPEGs in images/s, and how many ms an update waits for images."""
+    """Return the training speed on JPEGs in images/s, and how many ms a step waits for images."""
     batch, size = spec.schedule.batch_size, spec.data.image_size
     state = initial_state(spec, device, images=1 << 20)
     if compiled:
@@ -82,5 +82,5 @@ def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[
         float(loss)
         seconds = time.perf_counter() - began
     stalled_ms = batches.stalled_ms()
-    assert stalled_ms is not None, "updates were timed"
+    assert stalled_ms is not None, "steps were timed"
     return {"images_per_s": UPDATES * batch / seconds, "stalled_ms": stalled_ms}

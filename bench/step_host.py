@@ -1,6 +1,6 @@
-"""Measure the milliseconds that the host needs for an update, however fast the GPU is: part of `make bench-step`.
+"""Measure the milliseconds that the host needs for a step, however fast the GPU is: part of `make bench-step`.
 
-The harness's own update runs as one of eight processes that share batch statistics. Its blocks are compiled as for a
+The harness's own step runs as one of eight processes that share batch statistics. Its blocks are compiled as for a
 GPU, but every compiled graph returns stored results at once, and no collective sends anything. The networks have all
 their layers but only a few channels, so that the operators outside the graphs have almost nothing to compute.
 
@@ -56,7 +56,7 @@ def make_graph_free(graph: GraphModule, _inputs: Any) -> Callable[..., Any]:
 
 
 def measure_host(encoder: str, device: torch.device, turns: int, least_s: float) -> dict[str, float]:
-    """Return the host's milliseconds for a whole update of BYOL, and for the parts after the backward pass."""
+    """Return the host's milliseconds for a whole step of BYOL, and for the parts after the backward pass."""
     spec = build_spec(encoder, IMAGE_SIZE, HEADS, RANKS * IMAGES_PER_RANK, "float32")
     with mock.patch.dict(ENCODERS, {encoder: replace(ENCODERS[encoder], channels=CHANNELS)}):
         state = initial_state(spec, device, images=1 << 20)

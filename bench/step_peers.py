@@ -1,4 +1,4 @@
-"""BYOL's update in other software, for comparison in `bench/step.py`: with lightly, and with torch's own layers."""
+"""BYOL's training step in lightly and in plain PyTorch, for comparison in `bench/step.py`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Online(nn.Module):
 
 
 def plain(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device) -> Step:
-    """Return a function that makes one BYOL update with torch's own layers, SGD, mixed precision and DDP."""
+    """Return a function that runs one BYOL step with torch's own layers, SGD, mixed precision and DDP."""
     online = Online(spec.model.encoder, spec.model.projector).to(device)  # type: ignore[arg-type]
     target = copy.deepcopy(online.branch).requires_grad_(False)
     model = DistributedDataParallel(
@@ -77,7 +77,7 @@ def plain(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device
 
 
 def lightly(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device) -> Step | None:
-    """Return a function that makes one BYOL update as in lightly's documentation, in torch's default memory layout.
+    """Return a function that runs one BYOL step as in lightly's documentation, in torch's default memory layout.
 
     Return None if lightly is not installed.
     """

@@ -12,7 +12,7 @@ import torch
 from torch.profiler import ProfilerActivity, profile
 
 Step = Callable[[], Any]
-Turn = Callable[[], float]  # a function that executes an update several times and returns its mean time in milliseconds
+Turn = Callable[[], float]  # a function that runs a step several times and returns its mean time in milliseconds
 
 
 def synchronize(device: torch.device) -> None:

@@ -90,7 +90,7 @@ def build_views() -> list[transforms.Compose]:
 
 
 def build_optimizer(method: nn.Module) -> LARS:
-    """Return LARS, which neither decays nor scales biases and norm parameters."""
+    """Return LARS, with biases and norm parameters excluded from weight decay and adaptation."""
     weights, others = get_weight_decay_parameters([method])
     groups = [{"params": weights}, {"params": others, "weight_decay": 0.0}]
     return LARS(groups, lr=RATE, momentum=0.9, weight_decay=WEIGHT_DECAY, trust_coefficient=TRUST)

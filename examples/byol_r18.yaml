@@ -1,5 +1,5 @@
-# A recipe for one GPU: encoder, batch and learning rate are those of the small setup in DeepMind's released code, and
-# all else is the paper's 300 epochs at 224 px. It is untuned, and no GPU has executed it.
+# A recipe for one GPU: the encoder, batch size and learning rate follow the small setup in DeepMind's released code, and
+# the rest follows the paper's 300-epoch recipe at 224 px. It is untuned and has not been run on a GPU.
 extends: byol_r50_300ep
 model: {encoder: resnet18}
 optimizer: {base_lr: 2.0}

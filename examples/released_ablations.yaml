@@ -1,9 +1,9 @@
-# DeepMind's twelve ablation checkpoints beside BYOL's numbers in Tables 16 and 17: a check of the linear probe that
+# DeepMind's twelve ablation checkpoints, compared with BYOL's numbers in Tables 16 and 17: a check of the linear probe that
 # needs no pretraining. Download them (CC BY-NC 4.0: not for commercial use) from
 #   https://storage.googleapis.com/deepmind-byol/checkpoints/ablations/NAME
 # with each name below, and run
 #   harness run examples/released_ablations.yaml --profile imagenet
-# The files are looked for in the working folder, and get the paper's numbers by their names.
+# The files are read from the working directory, and matched to the paper's numbers by file name.
 name: released-ablations
 caption: DeepMind's checkpoints of Tables 16 and 17
 encoders:

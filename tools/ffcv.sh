@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compile FFCV into .venv, with libraries from apt-get or from conda-forge. `make` runs this script once, before the first
-# command that may read JPEG files. If FFCV cannot be had, commands go on without it, and only `make setup` tries again.
+# command that may read JPEG files. If FFCV cannot be built, commands run without it, and only `make setup` tries again.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -57,8 +57,8 @@ install_ffcv() {
     fi
   fi
   install_with_conda && return
-  say "going on without FFCV, so images load more slowly; to have it, run \`make setup\` again with conda, mamba or" \
-    "micromamba on the PATH${packages:+, or after root has installed what Debian calls $packages}"
+  say "continuing without FFCV, so images load more slowly; to install it, run \`make setup\` again with conda, mamba or" \
+    "micromamba on the PATH${packages:+, or after root has installed the Debian packages $packages}"
 }
 
 export UV_BUILD_CONSTRAINT=requirements.lock # also check the hashes of packages that build others, such as setuptools
@@ -67,7 +67,7 @@ has_ffcv || rm -f .venv/conda_ffcv
 if [ "$(uname -s)" != Linux ]; then
   say "FFCV works only on Linux, so Pillow decodes the JPEG files"
 elif has_ffcv && [ -n "$(find .venv/in-use -type f -mmin -2 2>/dev/null)" ]; then
-  say "a running command uses FFCV, so it stays as it is"
+  say "a running command uses FFCV, so it was not reinstalled"
 elif [ -z "${HARNESS_WITHOUT_FFCV:-}" ] && [ ! -e .venv/conda_ffcv ]; then
   say "installing FFCV, which decodes JPEG files fast"
   install_ffcv

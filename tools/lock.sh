@@ -24,7 +24,7 @@ read -ra left_out <<<"$(omit_packages "$locked")"
 resolve pyproject.toml --extra dev --constraint - "${left_out[@]}" --output-file tests/requirements.txt <<<"$locked"
 resolve - --constraint requirements.lock "${left_out[@]}" --output-file cluster/docker/ray.txt <<<'ray[default]'
 
-# All other packages keep their versions, and stand only in requirements.lock.
+# All other packages keep their versions, and appear only in requirements.lock.
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)
 read -ra left_out <<<"$(omit_packages "$shared")"
 

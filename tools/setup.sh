@@ -45,13 +45,13 @@ install_torch() {
 
 # A running command renews a lease there every few seconds. Its next workers would import half-replaced packages.
 if [ -n "$(find .venv/in-use -type f -mmin -2 2>/dev/null)" ]; then
-  say "a running command uses .venv, so its packages stay as they are; \`make setup\` updates them afterwards" >&2
+  say "a running command uses .venv, so its packages were not updated; \`make setup\` updates them afterwards" >&2
   exit 0
 fi
 
 started=$SECONDS
 torch_packages='torch|torchvision|triton|nvidia-.*|cuda-.*'
-# The torch of requirements.lock has CUDA only on x86-64 Linux. No driver is asked, because a login node has none.
+# The torch of requirements.lock has CUDA only on x86-64 Linux. The driver is not queried, because a login node has none.
 case $(uname -sm) in
   'Linux x86_64') builds='cuda12 newest cpu' locked_torch=cuda12 ;;
   Linux*) builds='newest cpu' locked_torch=cpu ;;
@@ -66,7 +66,7 @@ fi
 torch=${HARNESS_TORCH:-$torch}
 is_available "$torch" || fail "HARNESS_TORCH=$torch is not available for $(uname -sm); choose from: $builds"
 python=$(find_python) ||
-  fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); name one with HARNESS_PYTHON=/path/to/python3.12"
+  fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); select one with HARNESS_PYTHON=/path/to/python3.12"
 if [ ! -x .venv/bin/python ]; then
   say "creating .venv with $("$python" --version)"
   "$python" -m venv .venv

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the programs that some tests need: a headless Chromium for the HTML page, LaTeX for the tables, PostgreSQL for
-# MLflow, and a C compiler for the stand-in GPUs. `make test-all` and `make soak` first run this script. Tests are skipped if
+# MLflow, and a C compiler for the mock CUDA runtime. `make test-all` and `make soak` first run this script. Tests are skipped if
 # their program is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -18,11 +18,11 @@ if [ ${#packages[@]} -gt 0 ]; then
   as_root=()
   [ "$(id -u)" = 0 ] || as_root=(sudo -n)
   if ! command -v apt-get >/dev/null || ! "${as_root[@]}" true 2>/dev/null; then
-    say "${packages[*]}: what needs it will not be tested; for that: sudo bash -c '$command'"
+    say "${packages[*]}: missing, so some tests will be skipped; to install: sudo bash -c '$command'"
   else
     say "installing ${packages[*]}"
     "${as_root[@]}" bash -c "export DEBIAN_FRONTEND=noninteractive; $command" >.venv/test_tools.log 2>&1 ||
-      say "apt-get failed, see .venv/test_tools.log; what needs ${packages[*]} will not be tested"
+      say "apt-get failed, see .venv/test_tools.log; tests that need ${packages[*]} will be skipped"
   fi
 fi
 touch .venv/test_tools

@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD
 
-[ "$(id -u)" = 0 ] || { echo "try-fresh: only root can make systems to try things in" >&2; exit 2; }
+[ "$(id -u)" = 0 ] || { echo "try-fresh: needs root to create the test systems" >&2; exit 2; }
 command -v debootstrap >/dev/null || { echo "try-fresh: needs debootstrap (Debian: debootstrap)" >&2; exit 2; }
 roots=${FRESH_ROOTS:-$(mktemp -d)}
 mkdir -p "$roots"
@@ -60,7 +60,7 @@ for one in "${@:-bookworm:root bookworm:someone trixie:root trixie:someone}"; do
     bare_system "$release"
     started=$SECONDS
     if try_in "$release" "$user" >"$log" 2>&1; then
-      echo "try-fresh: $release as $user: well in $((SECONDS - started)) s ($log)"
+      echo "try-fresh: $release as $user: passed in $((SECONDS - started)) s ($log)"
       rm -rf "${roots:?}/$release-$user"
     else
       echo "try-fresh: $release as $user: FAILED after $((SECONDS - started)) s; the end of $log:"

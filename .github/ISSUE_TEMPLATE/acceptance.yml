@@ -1,5 +1,5 @@
 name: Result of make accept
-description: Send in what `make accept` found on your GPUs, whatever the result.
+description: Share the result of `make accept` on your GPUs, whether it passed or not.
 title: "make accept on "
 body:
   - type: markdown
@@ -26,5 +26,5 @@ body:
   - type: textarea
     id: remarks
     attributes:
-      label: What the file does not say
-      description: For example the kind of cluster and storage, where your ImageNet came from, what you changed, or what was in your way.
+      label: Additional context
+      description: For example the kind of cluster and storage, where your ImageNet came from, what you changed, or any problems you ran into.

@@ -1,5 +1,5 @@
 name: Bug
-description: A command fails, a number looks wrong, or a page is mistaken.
+description: A command fails, a number looks wrong, or the documentation has an error.
 labels: [bug]
 body:
   - type: markdown

@@ -1,4 +1,4 @@
-# The pretraining of SimCLR in train_unsupervised.py, datamanager.py and methods/simclr.py of the source.
+# SimCLR pretraining as in train_unsupervised.py, datamanager.py and methods/simclr.py of the source.
 extends: simclr_r50_300ep
 data:
   dataset: cifar10

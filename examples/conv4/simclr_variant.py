@@ -1,4 +1,4 @@
-"""SimCLR as Patacchiola and Storkey (2020, arXiv:2006.05849) train it, which is not quite the original."""
+"""SimCLR as trained by Patacchiola and Storkey (2020, arXiv:2006.05849), which differs from the original."""
 
 import math
 
@@ -11,7 +11,7 @@ from harness.methods import Method, method
 
 @method(bounds={"temperature": (0.01, None)}, loss_range=(0, None))
 class SimCLRVariant(Method):
-    """Has a leaky ReLU in its projector, batch statistics over both views together, and a loss other than NT-Xent."""
+    """Uses a leaky ReLU in the projector, batch statistics over both views together, and a variant of NT-Xent."""
 
     def __init__(self, spec, encoder, temperature: float = 0.5):
         super().__init__()

@@ -1,5 +1,5 @@
-# Every example beside BYOL and SimCLR: harness run examples/methods/all_methods.yaml
-# The examples have the augmentations, initialisation, heads, optimizers and batch sizes of their releases, and BYOL's
+# Compare every example method with BYOL and SimCLR: harness run examples/methods/all_methods.yaml
+# The examples use the augmentations, initialisation, heads, optimizers and batch sizes of their official code, and BYOL's
 # encoder and epochs.
 name: all-methods
 recipe: byol_r50_300ep

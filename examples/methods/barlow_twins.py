@@ -18,7 +18,7 @@ from harness.methods import method
         "model.projector": (8192, 8192, 8192),
         "model.residual_scale": 0.0,
         "optimizer.base_lr": 0.2,
-        "optimizer.weight_decay": 2.4e-8,  # the released 1e-6, times `scale` like the gradient to which it is added
+        "optimizer.weight_decay": 2.4e-8,  # the official 1e-6, multiplied by `scale` like the gradient
         "schedule.batch_size": 2048,
         "schedule.bn_batch_size": 2048,
         "linear.learning_rates": (1.0, 0.5, 0.3, 0.2, 0.1),  # released: 0.3
@@ -32,7 +32,8 @@ def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.0051, scale: f
     """Return scale * (sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2), and its two terms.
 
     C_ij is the correlation over the batch between feature i of the first view and feature j of the second view.
-    LARS undoes `scale` for the weights, so it gives biases and norms the paper's lower rate: 0.0048 instead of 0.2.
+    LARS cancels `scale` for the weights. Biases and norm parameters get the paper's lower learning rate, 0.0048 instead
+    of 0.2.
     """
     first, second = (F.normalize(view - view.mean(0), dim=0) for view in (first, second))
     correlation = first.T @ second

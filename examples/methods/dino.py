@@ -1,4 +1,4 @@
-"""DINO with multi-crop (Caron et al., 2021, arXiv:2104.14294), with the ResNet-50 recipe of its release's README."""
+"""DINO with multi-crop (Caron et al., 2021, arXiv:2104.14294), with the ResNet-50 recipe from the official README."""
 
 import torch
 from torch import nn
@@ -47,7 +47,7 @@ class DINO(Method):
             nn.init.kaiming_normal_(linear.weight, nonlinearity="linear")  # about the paper's 0.02 for 2048 inputs
             nn.init.zeros_(linear.bias)
             layers += [linear, build_norm(width, spec.model.norm) if head_norm else nn.Identity(), nn.GELU()]
-        prototypes = min(prototypes, spec.images // 2)  # a small dataset cannot fill more
+        prototypes = min(prototypes, spec.images // 2)  # a small dataset cannot use more prototypes
         self.student = nn.Sequential()
         self.student.encoder, self.student.projector = encoder, nn.Sequential(*layers[:-2])
         self.student.prototypes = nn.Parameter(torch.randn(prototypes, inputs) / (3 * inputs) ** 0.5)
@@ -64,7 +64,7 @@ class DINO(Method):
     def loss(self, *views):
         """Return Equation 3: the mean cross-entropy between the teacher's views and the student's other views."""
         progress, prototypes = self.step / self.total, self.student.prototypes
-        prototypes = prototypes.detach().lerp(prototypes, float(progress >= 0.01))  # their gradient is 0 at first
+        prototypes = prototypes.detach().lerp(prototypes, float(progress >= 0.01))  # frozen for the first 1 %
         projections = torch.stack(self.run_network(self.student, *views))
         guesses = (self.score(projections, prototypes) / 0.1).log_softmax(-1)
         with torch.no_grad():
@@ -82,7 +82,7 @@ class DINO(Method):
             return F.linear(F.normalize(projections, dim=-1), F.normalize(prototypes)).to(projections.dtype)
 
     def after_update(self, step, total):
-        """Move the centre (Equation 4; the mean score is the score of the mean key), and then the teacher."""
+        """Update the centre (Equation 4; the mean score is the score of the mean key), and then the teacher."""
         self.centre.lerp_(F.normalize(self.teacher.network.prototypes) @ self.collect("keys").mean(0), 0.1)
         tau = cosine_tau(step, total, self.tau_base) if self.tau_schedule == "cosine" else self.tau_base
         self.teacher.follow(self.student, tau)

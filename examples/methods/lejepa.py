@@ -1,4 +1,4 @@
-"""LeJEPA (Balestriero and LeCun, 2025, arXiv:2511.08544): no teacher, no predictor and no stopped gradient."""
+"""LeJEPA (Balestriero and LeCun, 2025, arXiv:2511.08544): no teacher, no predictor and no stop-gradient."""
 
 import torch
 from torch.nn import functional as F
@@ -25,7 +25,7 @@ from harness.methods import EncoderWithProjector, Method, method
     },
 )
 class LeJEPA(Method):
-    """Pulls all crops of an image together, and makes the projections of each crop a standard normal distribution."""
+    """Pulls the crops of an image together, and pushes each crop's projections towards a standard normal."""
 
     def __init__(self, spec, encoder, weight: float = 0.05, slices_per_feature: int = 2):
         super().__init__()
@@ -34,7 +34,7 @@ class LeJEPA(Method):
         self.seed, self.images = spec.seed, spec.schedule.bn_batch_size
 
     def loss(self, *views):
-        """Return the distance of every view from the mean of the two large ones, mixed with SIGReg."""
+        """Return the distance of every view from the mean of the two global views, mixed with SIGReg."""
         projections = torch.stack([z for _, z in self.run_network(self.online, *views)], 1)  # (images, views, width)
         invariance = (projections - projections[:, :2].mean(1, keepdim=True)).square().mean()
         sigreg = self.test_normality(projections @ self.draw_directions(projections))
@@ -42,14 +42,14 @@ class LeJEPA(Method):
         return loss, {"invariance": invariance, "sigreg": sigreg, "projections": projections[:, 0]}
 
     def draw_directions(self, like):
-        """Return unit vectors as columns, which are new in each update and equal in all processes."""
+        """Return random unit vectors as columns, resampled at each step and identical in all processes."""
         generator = torch.Generator(like.device).manual_seed(self.seed * self.total + self.step)
         noise = torch.randn(like.shape[-1], self.slices, generator=generator, device=like.device, dtype=like.dtype)
         return F.normalize(noise, dim=0)
 
     def test_normality(self, slices):
-        """Return the mean statistic of Epps and Pulley: N times the integral of |E exp(itx) - phi|^2 phi over t."""
+        """Return the mean Epps-Pulley statistic: N times the integral of |E exp(itx) - phi|^2 phi over t."""
         t = torch.linspace(0, 3, 17, device=slices.device, dtype=slices.dtype)
-        phi, angles = torch.exp(-t.square() / 2), slices[..., None] * t  # phi belongs to the normal distribution
+        phi, angles = torch.exp(-t.square() / 2), slices[..., None] * t  # phi: characteristic function of N(0, 1)
         errors = (self.mean_over_all(angles.cos()) - phi).square() + self.mean_over_all(angles.sin()).square()
-        return 2 * self.images * torch.trapezoid(errors * phi, t).mean()  # negative t give the same again
+        return 2 * self.images * torch.trapezoid(errors * phi, t).mean()  # the integrand is symmetric in t

@@ -1,4 +1,4 @@
-"""MoCo v2 (Chen et al., 2020, arXiv:2003.04297), with batch statistics of the whole batch instead of shuffled ones."""
+"""MoCo v2 (Chen et al., 2020, arXiv:2003.04297), with SyncBatchNorm instead of shuffled batch norm."""
 
 import torch
 from torch import nn
@@ -38,7 +38,7 @@ from harness.methods import Method, MovingAverage, build_norm, cosine_tau, metho
     },
 )
 class MoCo(Method):
-    """Tells the key of an image from the keys of earlier images, which wait in a queue."""
+    """Contrasts the key of each image with a queue of keys from earlier batches."""
 
     def __init__(self, spec, encoder, temperature: float = 0.2, queue: int = 65536, head_norm: bool = False):
         super().__init__()
@@ -65,7 +65,7 @@ class MoCo(Method):
         return positive + everything, {**terms, "projections": projections, "keys": keys}
 
     def after_update(self, step, total):
-        """Move the target network, and replace the oldest keys by those of this update."""
+        """Update the target network, and replace the oldest keys in the queue with the keys from this step."""
         tau = cosine_tau(step, total, self.tau_base) if self.tau_schedule == "cosine" else self.tau_base
         self.target.follow(self.online, tau)
         self.queue.copy_(torch.cat([self.collect("keys"), self.queue])[: len(self.queue)])

@@ -1,4 +1,4 @@
-"""SimSiam (Chen and He, 2021, arXiv:2011.10566): BYOL without a moving average."""
+"""SimSiam (Chen and He, 2021, arXiv:2011.10566): BYOL without an EMA target network."""
 
 from torch import nn
 from torch.nn import functional as F
@@ -35,7 +35,7 @@ from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_
     },
 )
 class SimSiam(Method):
-    """Predicts the projection of each view from that of the other view, without a gradient through the former."""
+    """Predicts each view's projection from the other view, with a stop-gradient on the target."""
 
     def __init__(self, spec, encoder, constant_predictor_rate: bool = True, predict: bool = True):
         super().__init__()

@@ -31,7 +31,7 @@ from harness.methods import method
 def vicreg(
     first: Tensor, second: Tensor, invariance: float = 25.0, variance: float = 25.0, covariance: float = 1.0
 ) -> tuple[Tensor, dict]:
-    """Return the weighted sum of the three terms; as in the release, the variance term is a mean over both views."""
+    """Return the weighted sum of the three terms; as in the official code, the variance term averages both views."""
     terms = {"invariance": F.mse_loss(first, second), "variance": 0, "covariance": 0}
     for view in (first, second):
         centred = view - view.mean(0)

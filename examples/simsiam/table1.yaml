@@ -1,5 +1,5 @@
-# A table of another paper: harness run examples/simsiam/table1.yaml
-# The recipe is not tuned for the profile laptop; use --profile imagenet.
+# A table from another paper: harness run examples/simsiam/table1.yaml
+# The recipe is not tuned for the laptop profile; use --profile imagenet.
 name: simsiam-table1
 caption: Effect of SimSiam's prediction MLP
 recipe: recipe.yaml

@@ -7,7 +7,7 @@ data:
   interpolation: bicubic
   mean: [0.4914, 0.4822, 0.4465]
   std: [0.247, 0.243, 0.261]
-  views:   # otherwise those of the BYOL paper
+  views:   # other settings follow the BYOL paper
     first: {blur_prob: 0.0}
     second: {blur_prob: 0.0}
 model: {encoder: resnet18_cifar, projector: [4096, 256], predictor: [4096, 256], head_bias: true, init: torchvision}
