@@ -303,7 +303,7 @@ cells:
 def test_tables_can_name_custom_datasets(
     own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
 ) -> None:
-    """Check that pretrainings and evaluations use a custom dataset by its name, which a profile does not replace.
+    """Check that pretraining and evaluation use a custom dataset by its name, which a profile does not replace.
 
     After the dataset was deleted, finished runs on it do not disturb the plans of other tables.
     """

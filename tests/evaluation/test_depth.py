@@ -46,7 +46,7 @@ SYNTHETIC = "nyu-depth-stand-in"
 
 @pytest.fixture(scope="module")
 def nyu(data: Path) -> Dataset:
-    """Return the generated stand-in for NYU Depth: 30 training and 10 test frames, in which near pixels are bright."""
+    """Return the synthetic version of NYU Depth: 30 training and 10 test frames, in which near pixels are bright."""
     prepare_dataset(SYNTHETIC, data, lambda _: None)
     return open_dataset(SYNTHETIC, data)
 

@@ -47,7 +47,7 @@ NAME = "voc2007-boxes-stand-in"
 
 @pytest.fixture(scope="module")
 def scenes(data: Path) -> Dataset:
-    """Return the generated stand-in for VOC 2007 with boxes: 150 training and 50 test images."""
+    """Return the synthetic version of VOC 2007 with boxes: 150 training and 50 test images."""
     prepare_dataset(NAME, data, lambda _: None)
     return open_dataset(NAME, data)
 

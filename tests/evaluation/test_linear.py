@@ -130,7 +130,7 @@ def written_out(logits: Tensor, labels: Tensor, logit_clip: float = math.inf, lo
 
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_heads_trained_together_equal_separate_trainings(spec: LinearSpec, digits: Dataset, protocol: str) -> None:
+def test_heads_trained_together_equal_separate_runs(spec: LinearSpec, digits: Dataset, protocol: str) -> None:
     """Check that five classifiers trained together equal five that are trained separately in plain torch.
 
     Each classifier has its own learning rate lr, and is trained with Nesterov momentum and a cosine schedule that

@@ -64,7 +64,7 @@ def execute(runs: RunsFolder, tmp_path: Path) -> Execute:
 
 
 def change_training(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let pretrainings end with other weights, as mended code does."""
+    """Make pretraining runs end with different weights, as a bug fix would."""
 
     def save(task: Pretraining, path: Path) -> None:
         with torch.no_grad():

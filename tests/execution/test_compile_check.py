@@ -169,7 +169,7 @@ def test_no_loss_or_learning_rate_spoils_the_verdict(
     [supervised_spec, pytest.param(lambda: example_spec("dino"), marks=pytest.mark.soak)],
     ids=["supervised", "dino"],
 )
-def test_other_pretrainings_pass_only_with_a_correct_compiler(
+def test_other_pretraining_runs_pass_only_with_a_correct_compiler(
     build: Callable[[], PretrainSpec], runs: RunsFolder, place: RunContext
 ) -> None:
     key = write_spec(runs, build())

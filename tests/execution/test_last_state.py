@@ -40,7 +40,7 @@ class Killed(BaseException):
 
 @pytest.fixture
 def trained(monkeypatch: pytest.MonkeyPatch) -> list[Method]:
-    """Return the methods of the trainings that have ended in this process."""
+    """Return the methods of the training runs that have ended in this process."""
     methods: list[Method] = []
     close = Pretraining.close
 

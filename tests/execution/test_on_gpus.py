@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.gpu, pytest.mark.slow, pytest.mark.timeout(1800)]  # f
 
 PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
-CELLS = {  # the pretrainings of these table cells cover every objective and every kind of target network
+CELLS = {  # the pretraining runs of these table cells cover every objective and every kind of target network
     "byol": ("5b", "byol"),
     "simclr": ("5b", "simclr"),
     "constant target": ("5a", "constant"),
@@ -53,7 +53,7 @@ KINDS = soak_except(CELLS, "byol", "simclr", "linear", "logistic", "finetune", "
 def small(spec: Spec) -> Spec:
     """Return a run's spec, shortened to a few updates; evaluations get an untrained encoder."""
     if isinstance(spec, PretrainSpec):
-        large = {"batch_size": 512, "bn_batch_size": 512}  # few updates, because a stand-in GPU is slow
+        large = {"batch_size": 512, "bn_batch_size": 512}  # few steps, because the mock CUDA runtime is slow
         return replace(spec, schedule=replace(spec.schedule, epochs=1, warmup_epochs=0, **large))
     changes: dict[str, object] = {"steps": 2, "batch_size": 4, "crop": 17, "warmup_steps": 0, "samples": 8, "epochs": 1}
     changes["test_edge"] = 32  # a detector finds fewer regions to classify

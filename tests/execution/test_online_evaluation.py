@@ -50,7 +50,7 @@ def test_neighbours_are_those_of_scikit_learn() -> None:
 
 
 @pytest.mark.slow
-def test_only_custom_pretrainings_get_a_picture(
+def test_only_custom_pretraining_runs_get_a_picture(
     place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that drawing leaves the encoder bit for bit the same, and that a failed picture loses no training."""

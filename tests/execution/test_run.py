@@ -57,7 +57,7 @@ PRETRAINING_RESULTS = {
 
 
 @pytest.mark.slow
-def test_a_pretraining_and_its_evaluation_store_records_metrics_and_choice(
+def test_pretraining_and_evaluation_store_records_metrics_and_choice(
     runs: RunsFolder, place: RunContext, tiny: Tiny
 ) -> None:
     subject = tiny[0]

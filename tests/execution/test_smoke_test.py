@@ -1,4 +1,4 @@
-"""Check a rehearsal, the short trial before a sweep: runs use few images, are interrupted once, and measure speed."""
+"""Check the smoke test before a sweep: runs use few images, are interrupted once, and measure speed."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 @pytest.fixture
 def smoke_test(runs: RunsFolder, place: RunContext) -> RunContext:
-    """Return the context of a rehearsal that has already killed one of its runs on purpose."""
+    """Return the context of a smoke test that has already killed one of its runs on purpose."""
     runs.path.mkdir()
     (runs.path.parent / KILLED_FILE).touch()
     return replace(place, smoke_test=True, checkpoint_seconds=0.0)
@@ -53,7 +53,7 @@ def test_a_smoke_tested_run_is_interrupted_once(
         execute_run(key, smoke_test)
     assert stopped.value.step == 1
     record = execute_run(key, smoke_test)
-    schedule, images = tiny[0].schedule, 256 + 200  # a rehearsal uses 256 training images and all 200 validation images
+    schedule, images = tiny[0].schedule, 256 + 200  # a smoke test uses 256 training and all 200 validation images
     expected = total_updates(schedule.epochs, images, schedule.batch_size)
     assert (record.state, record.cost["updates"]) == ("done", expected)
     assert 0 < record.cost["update_s"] < record.cost["wall_s"]

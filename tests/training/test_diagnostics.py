@@ -57,7 +57,7 @@ def test_effective_rank_of_a_known_spectrum(counts: tuple[int, ...]) -> None:
     assert effective_rank(frame) == pytest.approx(np.exp(-(p * np.log(p)).sum()), rel=1e-9)
 
 
-def test_a_pretraining_reports_the_lengths_of_representations_and_projections(digits: Dataset) -> None:
+def test_pretraining_reports_the_lengths_of_representations_and_projections(digits: Dataset) -> None:
     with closing(Pretraining(pretrain_spec(BYOL), digits, Ranks.join(8, 8))) as task:
         batch = next(task.feed(0))
         first_view, _ = batch.microbatches[0]
@@ -193,7 +193,7 @@ def _two_updates(table: str, cell: str, digits: Dataset) -> Pretraining:
 
 
 @pytest.mark.parametrize(("table", "cell"), [("raft1", "raft"), ("raft_supervised", "supervised")])
-def test_pretrainings_with_and_without_labels_count(table: str, cell: str, digits: Dataset) -> None:
+def test_runs_with_and_without_labels_count(table: str, cell: str, digits: Dataset) -> None:
     """Check that both kinds of run in the figure count every image of their updates."""
     counted = _two_updates(table, cell, digits).directions.results()
     assert [(moment.update, sum(moment.counts)) for moment in counted] == [(1, 512), (2, 1024)]

@@ -26,7 +26,7 @@ from tests.support.messages import raises_naming
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec, supervised_spec
 from tests.support.runs.task_checks import bitwise_equal
 
-UPDATES = 5  # the tests end real pretrainings after this number of updates
+UPDATES = 5  # the tests end real pretraining runs after this many steps
 
 
 class Log:
@@ -229,7 +229,7 @@ def training(task: loop.Task, checkpoints: Checkpoints, log: Log, seconds: float
     return loop.Training(task, checkpoints=checkpoints, observer=log, cadence=cadence, ranks=Ranks.join(1, 1))
 
 
-def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> None:
+def test_runs_that_share_batches_equal_separate_ones(tmp_path: Path) -> None:
 
     class Unhurried(Counting):
         def update(self, step: int, batch: int) -> None:
@@ -256,7 +256,7 @@ def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> Non
         assert list(log.reports) == list(range(1, 61))
 
 
-def test_trainings_at_different_updates_are_refused(tmp_path: Path) -> None:
+def test_runs_at_different_steps_are_refused(tmp_path: Path) -> None:
     run(Counting(3), tmp_path / "done", Log())
     pair = [training(Counting(3), Checkpoints(tmp_path / name), Log()) for name in ("new", "done")]
     with pytest.raises(ValueError, match=r"\[0, 3\]"):
@@ -280,7 +280,7 @@ def test_a_diverged_training_does_not_stop_the_others(tmp_path: Path) -> None:
     assert [max(log.reports) for log in logs] == [5, 20]
 
 
-def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
+def test_runs_that_share_batches_stop_together(tmp_path: Path) -> None:
 
     class Diverging(Counting):
         def last_metrics(self) -> dict[str, float]:

@@ -1,4 +1,4 @@
-"""Compare the first updates of pretrainings with recorded updates; a difference requires a new recipe version.
+"""Compare the first steps of pretraining runs with recorded steps; a difference requires a new recipe version.
 
 All updates are computed in double precision, so that differences between processors stay far below the tolerance.
 Because double precision takes twice the time, each update has only half as many images as in real runs.
@@ -111,7 +111,7 @@ def test_no_two_cells_have_the_same_trajectory() -> None:
 
 
 def recorded(table: str) -> dict[str, Trajectory]:
-    """Return the recorded updates of a table's pretrainings, by cell."""
+    """Return the recorded steps of a table's pretraining runs, by cell."""
     golden: dict[str, Trajectory] = json.loads((GOLDEN / f"table{table}.json").read_text())
     return golden
 

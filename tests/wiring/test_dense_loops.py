@@ -1,4 +1,4 @@
-"""Compare whole trainings for segmentation, depth and detection with plain loops.
+"""Compare whole training runs for segmentation, depth and detection with plain loops.
 
 These evaluations have no setting for float64; their networks get it as torch's default. On a CPU, their precision
 `tf32` only sets torch's switch, which the pretraining before them has cleared.

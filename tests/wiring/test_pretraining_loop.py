@@ -1,4 +1,4 @@
-"""Compare whole pretrainings with a plain loop that is written from the papers."""
+"""Compare whole pretraining runs with a plain loop that is written from the papers."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ METHODS: dict[str, dict[str, dict[str, Any]]] = {
 @pytest.mark.parametrize(
     "method", [pytest.param(name, marks=() if name == "byol" else pytest.mark.slow) for name in METHODS]
 )
-def test_a_pretraining_equals_a_plain_loop(method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pretraining_equals_a_plain_loop(method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     small = SmallRuns(tmp_path, monkeypatch)
     flowers = small.prepare_flowers()
     settings = describe_byol()

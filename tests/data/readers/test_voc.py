@@ -184,7 +184,7 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
         voc = VOCSegmentation(str(made), year="2012", image_set=split)
         held = {Path(path).stem: np.array(voc[number][1]) for number, path in enumerate(voc.images)}
         expected |= held
-        assert extra & {*held}, "the lists of the stand-in must overlap like those of the real dataset"
+        assert extra & {*held}, "the lists of the synthetic dataset must overlap like those of the real dataset"
         if split == "val":
             assert images(source, "test") == sorted(held)
             assert sorted(images(source, "train") + images(source, "valid")) == sorted({*expected} - {*held})

@@ -120,7 +120,7 @@ def test_damaged_files_are_found_on_opening(copy: Path) -> None:
 
 
 def test_a_smoke_test_reads_few_images_and_no_test_images(digits: Dataset) -> None:
-    """Check that a dataset in a rehearsal has few images, and uses validation images instead of test images."""
+    """Check that a dataset in a smoke test has few images, and uses validation images instead of test images."""
     short = replace(digits, max_images=100)
     assert [len(short.positions(split)) for split in ("train", "valid", "train+valid", "test")] == [100, 100, 200, 100]
     assert set(short.image_numbers("train").tolist()) < set(digits.image_numbers("train").tolist())

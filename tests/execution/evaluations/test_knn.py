@@ -43,7 +43,7 @@ def test_double_precision_is_refused_because_the_votes_would_ignore_it(own_check
         expand_table("neighbours", "imagenet", cell="byol")
 
 
-def test_it_costs_a_hundredth_of_a_pretraining_and_fits_into_16_gb() -> None:
+def test_it_costs_a_hundredth_of_pretraining_and_fits_into_16_gb() -> None:
     (replicate,) = expand_table("neighbours", "imagenet", cell="byol").replicates
     assert isinstance(replicate.encoder, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))

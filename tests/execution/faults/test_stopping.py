@@ -71,7 +71,7 @@ def test_a_resumed_pretraining_and_its_resumed_evaluation_are_bit_identical_to_u
 
 
 @pytest.mark.slow
-def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
+def test_sigterm_saves_a_run_which_then_ends_as_if_undisturbed(
     place: RunContext, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checkout = Checkout(tmp_path / "checkout", epochs=UPDATES // 10, cells={"byol": {}}, pause_s=0.2)
