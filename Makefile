@@ -11,7 +11,7 @@ STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(filter-out 0,$(DI
 SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS) $(STATISTICS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
-# Only the command line counts for a job, because a name such as TIME means something else in the environment.
+# Read SLURM variables only from the command line, because a name such as TIME means something else in the environment.
 from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
 $(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 job_option = $(if $(call from_command_line,$(1)),--$(2)='$($(1))')
@@ -20,7 +20,7 @@ JOB = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job
   $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
 HARNESS = exec .venv/bin/harness
-# What the tables $(1) need installed. At laptop, these tables and all figures read only the digits, and so need no FFCV.
+# The prerequisites of the tables $(1). With the laptop profile, these tables and all figures use only the digits and need no FFCV.
 DIGITS_TABLES = 1 1a 1b 2 2a 2b 5 5a 5b 6 7 8 9 14% 15% 16 17 18 19 20 21 22 extras fractions% raft% simclr_steps figure%
 may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(JOB))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
 needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
@@ -31,10 +31,10 @@ needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
 .DELETE_ON_ERROR:
 .SECONDEXPANSION:
 
-##@ Begin
+##@ Get started
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z0-9% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "What each table, figure and profile is: .venv/bin/harness list"
+	@echo; echo "List all tables, figures and profiles: .venv/bin/harness list"
 	@echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_DEVICES"
 	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
 
@@ -45,16 +45,16 @@ help: ## list these commands
 .venv/ffcv: .venv/ready tools/ffcv.sh
 	@bash tools/ffcv.sh
 
-setup: ## create .venv with all that tables need, also FFCV; run it again to add what was missing
+setup: ## create .venv with all dependencies, including FFCV; rerun it to install anything missing
 	@bash tools/setup.sh
 	@bash tools/ffcv.sh
 	@echo 'setup: `source .venv/bin/activate` puts `harness` on your PATH'
 
 ##@ Make tables and figures
-table%: $$(call needs,$$*) ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
+table%: $$(call needs,$$*) ## train and evaluate what a table such as table5b still needs, then print the table
 	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
-figure%: $(call needs) ## execute the missing runs of figure3a (or another figure) at PROFILE, then draw the figure
+figure%: $(call needs) ## train and evaluate what a figure such as figure3a still needs, then draw the figure
 	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
 tables: $(call needs,$(or $(TABLES),all)) ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
@@ -63,12 +63,12 @@ tables: $(call needs,$(or $(TABLES),all)) ## make all tables and figures, and th
 figures: $(call needs) ## make all figures
 	@$(HARNESS) run figures $(OPTIONS) $(JOB)
 
-##@ Plan and try before a long sweep
-# At other profiles, a plan gets FFCV too, because it predicts the speed of the loader that is installed.
-plan-table% plan-figure%: $(call needs) ## say what one table or figure costs; starts nothing
+##@ Plan and test before a long sweep
+# Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
+plan-table% plan-figure%: $(call needs) ## estimate the cost of a table or figure without running anything
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
-smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) ## execute a few updates of each form of run in a table, and report problems
+smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) ## try each type of run in a table for a few steps, and report problems
 	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS) $(JOB)
 
 rehearse-%:
@@ -77,31 +77,31 @@ rehearse-%:
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
 	@$(HARNESS) run experiments/accept_cifar10.yaml --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
-# Only a PROFILE on the command line counts: an exported one is meant for the tables.
+# Read PROFILE only from the command line: a PROFILE in the environment is meant for the tables.
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
-plan: $(call needs) ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
+plan: $(call needs) ## estimate the cost of all tables without running anything [GPU=h100] [GPUS=64]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
-##@ Write from finished runs
+##@ Report on finished runs
 report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs
 	@$(HARNESS) report $(@:report-%=%) $(SCALE)
 
 report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
 	@$(HARNESS) report $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM))
 
-findings: .venv/ready ## set the papers' findings beside ours, from finished runs [FROM=results.json]
+findings: .venv/ready ## compare the papers' findings with ours, from finished runs [FROM=results.json]
 	@$(HARNESS) report findings $(SCALE) $(if $(FROM),--from $(FROM))
 
 paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [TWO_COLUMNS=1] [FROM=results.json]
 	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
 
-##@ Look at runs and machines
+##@ Inspect runs and machines
 status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
-doctor: $(call needs,$(or $(TABLES),all)) ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies
+doctor: $(call needs,$(or $(TABLES),all)) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
 	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(JOB)
 
 sync: .venv/ready ## send all records and metrics to MLflow
@@ -110,7 +110,7 @@ sync: .venv/ready ## send all records and metrics to MLflow
 ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@$(HARNESS) mlflow ui $(if $(PORT),--port $(PORT))
 
-# The Python packages for tests and checks are installed on first use: tables need none of their many files.
+# The Python packages for tests and checks are installed on first use, because the tables do not need them.
 .venv/dev: .venv/ready tests/requirements.txt
 	@echo "setup: installing the packages for tests and checks"
 	@.venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --require-hashes --build-constraints requirements.lock \
@@ -127,7 +127,7 @@ CORES = $$(nproc 2>/dev/null || sysctl -n hw.ncpu)
 BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
 
 ##@ Test the code
-test: .venv/dev .venv/ffcv ## test everything that a number depends on, and make a short table; takes minutes
+test: .venv/dev .venv/ffcv ## test everything that affects results, and make a short table; takes minutes
 	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # There are more workers than cores, because some tests wait for servers and clusters.
@@ -141,7 +141,7 @@ soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tes
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
-calibrate: .venv/dev .venv/ffcv ## compare the stored costs of networks and updates (operations, memory) with new counts
+calibrate: .venv/dev .venv/ffcv ## recount the FLOPs and memory of networks and training steps, and compare them with the stored costs
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
 SCHEMA = .venv/bin/check-jsonschema --force-filetype yaml
@@ -161,7 +161,7 @@ check: .venv/dev ## check style, types, import contracts, shell scripts, schemas
 	@.venv/bin/python tools/check_kubernetes.py
 	@.venv/bin/python tools/audit.py
 
-# What only the benchmarks or the site need is installed on first use, into a folder of its own.
+# The packages for the benchmarks and the documentation site are installed on first use, into separate folders.
 .venv/bench/ready .venv/docs/ready: .venv/%/ready: .venv/ready %/requirements.txt
 	@.venv/bin/uv pip install --quiet --python .venv/bin/python --target $(@D) --no-deps --require-hashes \
 	  -r $*/requirements.txt
@@ -172,7 +172,7 @@ bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed wi
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
 
-bench-step: .venv/dev .venv/ffcv ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
+bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
 
@@ -187,7 +187,7 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@.venv/bin/python -m tools.site.picture
 	@.venv/bin/python -m tools.site.typeset
-	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date, so that equal results give an equal PDF file
+	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date makes the PDF reproducible
 	@.venv/bin/python -m tools.site.catalogue
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site

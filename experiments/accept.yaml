@@ -1,5 +1,5 @@
-# `make accept`: BYOL with the preset for 40 epochs of DeepMind's released code, beside the top-1 that an author reports.
-# At the profile imagenet, these are the runs that the cell table5b:byol has at imagenet-short, so each serves the other.
+# `make accept`: train BYOL with the 40-epoch preset of DeepMind's released code, and compare with an author's top-1.
+# With the imagenet profile, these runs are shared with the cell table5b:byol of the imagenet-short profile.
 name: accept
 caption: BYOL with the short preset of the released code
 recipe: byol_r50_300ep
@@ -13,6 +13,6 @@ cells:
       schedule.epochs: 40
     evaluate: {learning_rates: [0.2], batch_size: 4096}
 labels: {byol: BYOL}
-# If only the online classifier is on target, suspect the linear evaluation; if neither is, the pretraining.
+# If only the online classifier is on target, suspect the linear evaluation; if both are off, suspect pretraining.
 published: {byol: {linear_imagenet.top1: 61.5, pretrain.online_top1: 62.0}}
 source: an author of BYOL, who reports 61.5 ± 0.5 and 62 ± 0.5 (github.com/google-deepmind/deepmind-research/issues/76)

@@ -1,5 +1,5 @@
-# `make accept-cifar10`: the first check for anybody with a GPU. It is run at the profile imagenet, which converts nothing.
-# The settings are those of run_byol_cifar10.slurm, src/dataset.py and src/model.py in github.com/ADevillers/BYOL.
+# `make accept-cifar10`: the first check for anybody with a GPU. It uses the imagenet profile, which changes no settings.
+# The settings come from run_byol_cifar10.slurm, src/dataset.py and src/model.py in github.com/ADevillers/BYOL.
 name: accept-cifar10
 caption: BYOL on CIFAR-10 with the recipe of Devillers and Lefort
 recipe: byol_r50_1000ep
@@ -17,7 +17,7 @@ cells:
       model.init: torchvision
       model.head_bias: true
       model.residual_scale: 0.0
-      optimizer.base_lr: 1.0   # a peak of 2.0 at this batch
+      optimizer.base_lr: 1.0   # a peak learning rate of 2.0 at this batch size
       optimizer.weight_decay: 1.0e-6
       schedule.epochs: 800
       schedule.batch_size: 512
@@ -35,7 +35,7 @@ published: {byol: 91.92}
 source: one run of Devillers and Lefort (github.com/ADevillers/BYOL)
 notes:
   - >-
-    Their code differs from ours in details that have no setting. It computes batch statistics over both views together,
+    Their code differs from ours in details that are not configurable. It computes batch statistics over both views together,
     its LARS applies the learning rate before the momentum, and it drops the last incomplete batch of an epoch. It
     augments PIL images, so it rounds colours after each operation. Its test images are resized to 36 pixels and cropped
     to 32, whereas we resize the central 28 pixels.

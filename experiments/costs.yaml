@@ -1,7 +1,7 @@
-# What harness/launch/cost_counter.py counts for the networks of the papers' tables, so that their plans need not import
-# torch. A test compares every entry with the counter. All other encoders and image sizes are counted when they are first
-# needed, into HARNESS_HOME/costs. `EncoderCost` and `DenseNetworkCost` in harness/specs/costs.py explain the numbers,
-# which are for one image, and the same for batch norm and group norm.
+# Precomputed output of harness/launch/cost_counter.py for the networks in the papers' tables, so that planning does not
+# import torch. A test checks every entry. Other encoders and image sizes are counted on first use and cached in
+# HARNESS_HOME/costs. `EncoderCost` and `DenseNetworkCost` in harness/specs/costs.py explain the numbers, which are per
+# image and the same for batch norm and group norm.
 encoders:
   resnet_tiny_x1:
     {parameters: 77392, features: 64, depth: 8, recomputed: 0.714,
@@ -143,7 +143,7 @@ scenes:
     resnet50_x1: {parameters: 63563009, multiply_adds: {228x304: 17542841344}}
 photographs:   # ImageNet as stored by `harness prepare`, -Npx with `--longest-side N`; measured as in docs/benchmarks.md
   imagenet:       {image_bytes: 113100, images_s_a_core: 660}
-  imagenet100:    {image_bytes: 113100, images_s_a_core: 660}   # taken to be like all of ImageNet
+  imagenet100:    {image_bytes: 113100, images_s_a_core: 660}   # assumed to match the full ImageNet
   imagenet-500px: {image_bytes: 108600, images_s_a_core: 680}
   imagenet-400px: {image_bytes: 66400, images_s_a_core: 980}
   imagenet-256px: {image_bytes: 30100, images_s_a_core: 1700}

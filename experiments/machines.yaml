@@ -4,8 +4,8 @@
 # `harness plan` uses the run's measured speed for this machine.
 # memory_gb, memory_tb_s (bandwidth), peak_tflops: from the manufacturer's data sheet, without sparsity. A CPU core is
 # assumed to have 3 GHz and two fused multiply-add units of eight lanes (AVX2).
-# fp16 is listed only for GPUs that have tensor cores but no bfloat16. The peaks of GeForce cards are those with sums in
-# float32, as torch computes them.
+# fp16 is listed only for GPUs that have tensor cores but no bfloat16. The peaks of GeForce cards assume float32
+# accumulation, which torch uses.
 # The entries from t4 on agree with published copies of the data sheets; their names were not checked on a device.
 # harness/launch/machines.py predicts speeds from these figures, until runs have measured them.
 machines:

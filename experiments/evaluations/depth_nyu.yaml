@@ -2,7 +2,7 @@
 # trained with the reverse Huber loss on the frames of NYU v2 at half their size, and tested once on the official 654
 # test frames. No hyperparameters are selected.
 # Not stated in the paper and chosen here: SGD with momentum, and the learning-rate schedule. The paper's learning rate is
-# the peak of this schedule; at a constant rate, the score would depend on exactly when the training ends.
+# the peak of this schedule; with a constant learning rate, the score would depend on exactly when training ends.
 kind: depth
 evaluation: depth
 evaluation_version: 1

@@ -1,6 +1,6 @@
 # The paper's object detection (its appendix D.5): Faster R-CNN with an R50-C4 backbone, fine-tuned on VOC 2007's
 # trainval images for 1.5 million steps, and tested once. No hyperparameters are selected. In the paper, nine workers
-# made these steps asynchronously; here, each step is an ordinary update with one image.
+# made these steps asynchronously; here, each step is an ordinary optimizer step on one image.
 # Not stated in the paper and chosen here: images per step, momentum, weight decay, anchors, and the image size in the
 # test.
 kind: detection

@@ -1,7 +1,7 @@
 # The detector of detection_voc.yaml, with the schedule of MoCo's released configuration for R50-C4 (used there on VOC
-# 2007 and 2012): 24,000 updates of 16 images, which a machine with eight GPUs can process at once.
-# MoCo's learning rate of 0.02 belongs to a detector whose batch norms use the statistics of the batch. Ours keep those
-# of pretraining, so learning rate and warm-up are PIRL's, whose detector does the same (docs/deviations.md).
+# 2007 and 2012): 24,000 steps of 16 images, which a machine with eight GPUs can process at once.
+# MoCo's learning rate of 0.02 is for a detector that uses batch statistics. Our detector freezes the batch norm
+# statistics, as PIRL does, so the learning rate and warm-up come from PIRL (docs/deviations.md).
 kind: detection
 evaluation: detection
 evaluation_version: 1

@@ -1,5 +1,6 @@
-# The default for custom data: the logistic regression of transfer_linear, at the encoder's own image size. It needs one
-# pass over the images and no learning rate, and so suits a set of any size. Small sets choose by cross-validation.
+# The default for custom data: the logistic regression of transfer_linear, at the encoder's native image size. It needs
+# one pass over the images and no learning rate, so it suits datasets of any size. On small datasets, the L2 penalty is
+# selected by cross-validation.
 kind: logistic
 evaluation: transfer
 evaluation_version: 1

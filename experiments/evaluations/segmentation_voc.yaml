@@ -1,7 +1,7 @@
 # The paper's semantic segmentation (its appendix D.4): a fully convolutional network on top of the encoder, trained as
 # a whole on VOC 2012's augmented training set. The learning rate is the best of five on 2119 validation images. With this
 # learning rate, the network is trained once more on all images, and tested once, on the official validation set.
-# Not stated in appendix D.4 and chosen here: momentum, and the second training with the selected learning rate, which
+# Not stated in appendix D.4 and chosen here: momentum, and retraining with the selected learning rate, which
 # the paper describes in its appendix D.1.
 kind: segmentation
 evaluation: segmentation

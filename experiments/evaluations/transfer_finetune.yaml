@@ -1,4 +1,4 @@
-# The paper's transfer by fine-tuning (its appendix D.3): 20,000 updates with Nesterov momentum. The candidates are
+# The paper's transfer by fine-tuning (its appendix D.3): 20,000 steps with Nesterov momentum. The candidates are
 # seven learning rates, each with seven weight decays and with none; weight decays are divided by the learning rate.
 # With the best pair on the validation split, the network is trained once more on train and validation images, and
 # tested once.

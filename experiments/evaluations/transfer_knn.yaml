@@ -1,5 +1,5 @@
-# The nearest-neighbour classifier of knn_imagenet.yaml on the features of transfer_linear.yaml: whichever of the two
-# evaluations comes second finds the features of the first, and computes none. The BYOL paper has no such evaluation.
+# The nearest-neighbour classifier of knn_imagenet.yaml on the features of transfer_linear.yaml. The two evaluations
+# share cached features. The BYOL paper has no such evaluation.
 kind: knn
 evaluation: transfer_knn
 evaluation_version: 1

@@ -1,5 +1,5 @@
 # Training from random weights, for the row `Random init` of Table 3. The BYOL paper takes this row from the SimCLR
-# paper, whose Appendix B.8.1 gives the protocol: that of transfer_finetune.yaml with twice as many updates, seven
+# paper, whose Appendix B.8.1 gives the protocol: transfer_finetune.yaml with twice as many steps, seven
 # learning rates from 0.001 to 1, and eight weight decays from 1e-5 to 10^-1.5.
 # The cells of a table replace food101 by their own dataset.
 kind: finetune

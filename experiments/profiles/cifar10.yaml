@@ -1,4 +1,4 @@
-# One GPU: the RAFT paper's tables at their own scale, and BYOL's ablations on CIFAR-10. Each run takes well under an
+# One GPU: the RAFT paper's tables at full scale, and BYOL's ablations on CIFAR-10. Each run takes well under an
 # hour.
 profile: cifar10
 description: CIFAR-10 at 96 px, ResNet-18, one GPU
@@ -13,14 +13,14 @@ pretrain:
       {resnet50: resnet18, resnet101: resnet18, resnet152: resnet18, resnet200: resnet18, resnet18: resnet18,
        resnet18_cifar: resnet18_cifar}
   model.width: {table: {1: 1, 2: 2, 3: 2, 4: 2}}
-  objective.tau_base: {horizon: 0.3}   # as in the released preset that has about as many updates (docs/profiles.md)
+  objective.tau_base: {horizon: 0.3}   # as in the released preset that has about as many steps (docs/profiles.md)
   optimizer.trust_coefficient: {travel: 0.56}   # as in the published BYOL of ADevillers on CIFAR-10
   optimizer.base_lr: {relative: 2.0}   # as in the released code for ResNet-18 on Imagenette
   schedule.epochs: {table: {300: 100, 1000: 300}}
   schedule.batch_size: {factor: 0.125, floor: 64}
   schedule.bn_batch_size: {factor: 0.125, floor: 2}
 linear:
-  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # as at cpu-evening: ImageNet's suit far more updates
+  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # as in cpu-evening: the paper's values need far more steps
   batch_size: {value: 256}
 finetune:
   data.train:   # SimCLR's lists contain ImageNet images, so balanced lists replace them
@@ -39,7 +39,7 @@ detection:
   test_edge: {value: 320}
   anchors: {value: [8, 16, 32, 64, 128]}
   learning_rate: {value: 1.0e-2}
-  max_gradient_norm: {value: 2.0}   # as at laptop; not measured at this profile
+  max_gradient_norm: {value: 2.0}   # copied from the laptop profile; not tested with this profile
   warmup_steps: {value: 100}
   steps: {value: 12000}
   batch_size: {value: 8}
@@ -50,16 +50,16 @@ depth:
   steps: {value: 3000}
   batch_size: {value: 32}
 own:
-  linear_raft:   # Adam, with the RAFT paper's rate and batch
+  linear_raft:   # Adam, with the RAFT paper's learning rate and batch size
     learning_rates: {factor: 1.0}
     batch_size: {factor: 1.0, floor: 1}
-  transfer_finetune:   # 4 trainings per dataset instead of 57
+  transfer_finetune:   # 4 training runs per dataset instead of 57
     learning_rates: {value: [1.0e-3, 1.0e-2, 1.0e-1]}
     weight_decays: {value: [0.0]}
     over_learning_rate: {value: false}
     steps: {value: 2000}
     batch_size: {value: 256}
-  transfer_scratch:   # as in the papers: ten times the learning rates of fine-tuning, and twice its updates
+  transfer_scratch:   # as in the papers: ten times the learning rates of fine-tuning, and twice the steps
     learning_rates: {value: [1.0e-2, 1.0e-1, 1.0]}
     weight_decays: {value: [0.0]}
     over_learning_rate: {value: false}

@@ -1,6 +1,6 @@
 # Two CPU cores for an evening: photographs instead of the digits of the profile `laptop`.
 # docs/results/README.md has its results, and the search on validation images that chose its settings.
-# All settings that are not in this file are those of `gpu-day`.
+# All other settings are inherited from `gpu-day`.
 profile: cpu-evening
 description: CIFAR-10 at 32 px, a small network, two CPU cores
 machine: cpu
@@ -15,7 +15,7 @@ pretrain:
   # only the hidden layers shrink: with 16 outputs, SimCLR diverged
   model.projector: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
   model.predictor: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
-  # the best trial of a search for BYOL and SimCLR together; its weight decay, 1.03e-6, is as good as the paper's
+  # the best trial of a search for BYOL and SimCLR together; its weight decay, 1.03e-6, is practically the paper's value
   objective.tau_base: {horizon: 0.143}
   optimizer.trust_coefficient: {travel: 0.262}
   schedule.epochs: {table: {300: 10, 1000: 20, 200: 10, 10: 1}}   # so that two rows take at most 40 minutes on slow cores
@@ -31,10 +31,10 @@ own:
     objective.tau_base: {complement: 1.0}
   byol_r50_300ep_optimal_predictor:   # with more outputs than images in a batch, least squares would fit any target
     model.projector: {factor: 0.125, floor: 1}
-  linear_raft:   # Adam, with the RAFT paper's rate and batch
+  linear_raft:   # Adam, with the RAFT paper's learning rate and batch size
     learning_rates: {factor: 1.0}
     batch_size: {factor: 1.0, floor: 1}
-methods:   # as at laptop; not measured at this profile
+methods:   # copied from the laptop profile; not tested with this profile
   MoCo:
     objective.settings.head_norm: {value: true}
   DINO:

@@ -1,4 +1,4 @@
-# The paper's scale on one node. An update still has 4096 images, but only 512 of them at a time share batch statistics
+# The paper's scale on one node. The batch size is still 4096, but only 512 images at a time share batch statistics
 # and negatives. One GPU is then enough for a run, and GPUs do not wait for each other's statistics. Table 16 shows the
 # effect on the accuracy: BYOL reaches 72.2 instead of 72.5, and SimCLR, which also has fewer negatives, 66.5 instead of
 # 67.9.

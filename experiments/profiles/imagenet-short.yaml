@@ -1,9 +1,9 @@
-# The preset for 40 epochs of DeepMind's released code (byol/configs/byol.py), on ImageNet with ResNet-50: base learning
+# The 40-epoch preset of DeepMind's released code (byol/configs/byol.py), on ImageNet with ResNet-50: base learning
 # rate 0.45, weight decay 1e-6, tau 0.97, and still ten epochs of warm-up. An author has reported BYOL's result for this
 # preset (see ../accept.yaml). Because that number comes from the released code, three things follow the code instead of
-# the paper: residual blocks start with a scale of 0, the target network starts with random weights of its own, and the
-# linear evaluation is that of byol/configs/eval.py. docs/deviations.md lists the differences that remain.
-# No GPU has executed this profile yet. The release has no preset for other methods than BYOL; they get the same values.
+# the paper: residual blocks start with a scale of 0, the target network is initialised independently, and the
+# linear evaluation follows byol/configs/eval.py. docs/deviations.md lists the differences that remain.
+# This profile has not been run on a GPU yet. The release has a preset only for BYOL; other methods get the same values.
 profile: imagenet-short
 description: ImageNet and ResNet-50 for 40 epochs, as in the released code
 machine: h100
@@ -21,7 +21,7 @@ own:
   linear_imagenet:
     learning_rates: {value: [0.2]}
     batch_size: {value: 4096}
-  byol_r50_300ep:   # `relative` gives 0.45000000000000007 here, and so another run than the recipe for 1000 epochs
+  byol_r50_300ep:   # `relative` gives 0.45000000000000007 here, and so a different run key from the 1000-epoch recipe
     optimizer.base_lr: {factor: 1.5}
   byol_r50_300ep_optimal_predictor:
     optimizer.base_lr: {factor: 1.5}

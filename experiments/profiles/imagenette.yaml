@@ -1,9 +1,9 @@
 # One GPU: the small setup of DeepMind's released code, whose README says that 1000 epochs take about 4 hours on a V100.
 # The recipe byol_r50_1000ep reproduces that run. The release reports a top-1 of about 92.3 % for its online classifier,
 # which is `pretrain.online_top1` in `harness explain`.
-# Taken from the release: ResNet-18, 128 px, updates of 256 images, base learning rate 2.0 and weight decay 1e-6. Epochs
-# and tau are those of the recipes, which equal the release's presets for 300 and 1000 epochs. Chosen here: the
-# evaluation at 128 px, and its batch and learning rates.
+# Taken from the release: ResNet-18, 128 px, batch size 256, base learning rate 2.0 and weight decay 1e-6. Epochs
+# and tau come from the recipes, which match the release's presets for 300 and 1000 epochs. Chosen here: the
+# evaluation at 128 px, and its batch size and learning rates.
 profile: imagenette
 description: Imagenette at 128 px, ResNet-18, one GPU
 machine: a100
@@ -21,7 +21,7 @@ pretrain:
   schedule.batch_size: {factor: 0.0625, floor: 32}
   schedule.bn_batch_size: {factor: 0.0625, floor: 2}
 linear:
-  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # as at cpu-evening: ImageNet's suit far more updates
+  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # as in cpu-evening: the paper's values need far more steps
   batch_size: {value: 256}
 finetune:
   data.train:   # SimCLR's lists contain ImageNet images, so balanced lists replace them
@@ -40,7 +40,7 @@ detection:
   test_edge: {value: 400}
   anchors: {value: [16, 32, 64, 128, 256]}
   learning_rate: {value: 1.0e-2}
-  max_gradient_norm: {value: 2.0}   # as at laptop; not measured at this profile
+  max_gradient_norm: {value: 2.0}   # copied from the laptop profile; not tested with this profile
   warmup_steps: {value: 100}
   steps: {value: 12000}
   batch_size: {value: 8}
@@ -51,23 +51,23 @@ depth:
   steps: {value: 3000}
   batch_size: {value: 32}
 own:
-  transfer_finetune:   # 4 trainings per dataset instead of 57
+  transfer_finetune:   # 4 training runs per dataset instead of 57
     learning_rates: {value: [1.0e-3, 1.0e-2, 1.0e-1]}
     weight_decays: {value: [0.0]}
     over_learning_rate: {value: false}
     steps: {value: 2000}
     batch_size: {value: 256}
-  transfer_scratch:   # as in the papers: ten times the learning rates of fine-tuning, and twice its updates
+  transfer_scratch:   # as in the papers: ten times the learning rates of fine-tuning, and twice the steps
     learning_rates: {value: [1.0e-2, 1.0e-1, 1.0]}
     weight_decays: {value: [0.0]}
     over_learning_rate: {value: false}
     steps: {value: 4000}
     batch_size: {value: 256}
-  byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than a batch has images, here 256
+  byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than the batch size, here 256
     model.projector: {table: {4096: 4096, 256: 128}}
-  linear_raft:   # RAFT's CIFAR-10 plays the part of ImageNet
+  linear_raft:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet
     data.dataset: {value: imagenette}
-    learning_rates: {factor: 1.0}   # Adam, with the RAFT paper's rate and batch
+    learning_rates: {factor: 1.0}   # Adam, with the RAFT paper's learning rate and batch size
     batch_size: {factor: 1.0, floor: 1}
   raft_r18_300ep:
     data.dataset: {value: imagenette}

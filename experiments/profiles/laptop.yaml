@@ -3,49 +3,49 @@
 profile: laptop
 description: built-in digits at 16 px, a small network, two CPU cores
 machine: cpu
-seeds: 1   # so that a first table takes minutes; SEEDS=3 gives as many as the paper has
+seeds: 1   # so that a first table takes minutes; SEEDS=3 matches the paper
 untrained: true
-tuned_on: ["5a", "5b", "raft1"]   # docs/profiles.md
+tuned_on: ["5a", "5b", "raft1"]   # docs/results/README.md
 datasets: {imagenet: digits}
 synthetic_datasets: true   # for all other datasets
-image_size: 64   # for transfer: stand-ins have about 72 px per side, and at 16 px the stripes of their classes would be lost
+image_size: 64   # for transfer: synthetic images are about 72 px wide, and their class-specific stripes would vanish at 16 px
 precision: float32   # CPUs only emulate bfloat16
-notes:   # why rows are equal, trivial or collapsed; docs/profiles.md has the experiments
-  1b: &networks One tiny ResNet stands in for all depths, and its double width for all larger widths, so their rows are equal.
-  2a: &labels Of the digits, 1 % are about one image of each class.
+notes:   # why rows are equal, trivial or collapsed; docs/results has the experiments
+  1b: &networks All depths use the same tiny ResNet, and widths above 2 are reduced to 2, so some rows are identical.
+  2a: &labels On the digits, 1 % of the labels is about one image per class.
   2b: *networks
   "3": >-
-    The stand-ins are generated stripes or shapes, with 5 classes and 50 test images, and the encoders have seen only digits. For
-    VOC2007, guessing gives 49.5.
-  4a: &dense The images are generated shapes, and the encoders have seen only digits; their differences are no evidence.
-  4b: &depth The generated depths vary so little that even their mean passes the two wider thresholds.
-  5a: &stop_gradient On the digits, a predictor and a stop-gradient are enough against a collapse; a random target teaches much too.
+    The synthetic datasets show stripes or shapes, with 5 classes and 50 test images, and the encoders were pretrained only on
+    digits. Chance level on VOC2007 is 49.5.
+  4a: &dense The images are synthetic shapes and the encoders were pretrained only on digits, so differences are not meaningful.
+  4b: &depth The synthetic depths vary so little that even predicting the mean depth passes the two wider thresholds.
+  5a: &stop_gradient On the digits, a predictor and a stop-gradient suffice to prevent collapse, and even a random target works well.
   "7": *networks
   "9": *networks
   "11": *dense
   "12": *depth
   "13": >-
-    The stand-in for Places365 has 150 images. With its 12 outputs, SimCLR can get stuck on them: with seed 0 its loss stayed near
-    chance in our run, and with seeds 100 and 101 it learned.
-  14a: With one layer in both heads, the projections collapse at first and recover only in part; the untrained encoder has about 80.
-  15a: At the lowest rate, the encoder stays as good as an untrained one, which has about 80.
-  15b: In 405 updates, the three smallest decays hardly move the weights.
-  "16": No batch has fewer than 4 images, so the last two rows are one run.
+    The synthetic version of Places365 has 150 images. SimCLR, with its 12-dimensional projections, can fail to learn on them: in
+    our runs, its loss stayed near chance with seed 0, but decreased with seeds 100 and 101.
+  14a: With one layer in both heads, the projections collapse early and only partly recover. An untrained encoder scores about 80.
+  15a: With the lowest learning rate, the encoder is no better than an untrained encoder, which scores about 80.
+  15b: In 405 steps, the three smallest weight decays have almost no effect on the weights.
+  "16": The minimum batch size is 4, so the last two rows share one run.
   "17": >-
-    Digits are never flipped, and are too small for blur and too grey for grayscale, hue and saturation. Rows that differ only in these
-    are equal, or differ by the chance of rounding.
+    Digits are never flipped, are too small to blur, and have no colour for grayscale, hue and saturation to change. Rows that differ
+    only in these augmentations are identical, or differ only because of rounding errors.
   "19": *stop_gradient
   "21": >-
-    On the digits, a predictor and a stop-gradient are enough against a collapse. With λ = 0, the encoder fails as in the paper, although
-    its projections keep enough spread to escape the mark.
-  "22": The fastest projectors fail, as in the paper, but less clearly; the untrained encoder has about 80.
+    On the digits, a predictor and a stop-gradient suffice to prevent collapse. With λ = 0, the encoder fails as in the paper, but
+    its output standard deviation stays too high for the run to be marked as collapsed.
+  "22": The highest projector learning rates fail, as in the paper, but less clearly. An untrained encoder scores about 80.
   extras: >-
-    Group norm collapses at once, and recovers only with a slower target or a longer training. The optimal predictor collapses with the
-    paper's formula, and learns if it is fitted to unit vectors.
+    Group norm collapses immediately, and recovers only with a slower target network or longer training. The optimal predictor
+    collapses with the paper's formula, but learns when fitted to unit vectors.
   fractions: *labels
   fractions_encoders: *networks
-  raft1: RAFT's linear probe has a single learning rate, and gives an untrained encoder about 20 points less than BYOL's.
-  raft3: With the weight -0.1, RAFT does not escape a collapse in this short training, unlike in its paper.
+  raft1: RAFT's linear probe uses a single learning rate. An untrained encoder scores about 20 points lower than with BYOL's probe.
+  raft3: With a cross-model weight of -0.1, RAFT stays collapsed in this short training run, unlike in the RAFT paper.
 pretrain:
   data.image_size: {value: 16}
   data.views.first.crop_scale: {value: [0.4, 1.0]}
@@ -61,7 +61,7 @@ pretrain:
   # Table 14b uses the output widths from 512 to 16
   model.projector: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
   model.predictor: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
-  objective.tau_base: {horizon: 1.0}   # like the travel, chosen for BYOL and SimCLR together (docs/profiles.md)
+  objective.tau_base: {horizon: 1.0}   # `horizon` and `travel` were tuned for BYOL and SimCLR together (docs/results/README.md)
   optimizer.trust_coefficient: {travel: 0.15}
   optimizer.base_lr: {relative: 1.0}
   optimizer.weight_decay: {relative: 1.0e-4}
@@ -72,7 +72,7 @@ pretrain:
 linear:
   data.crop_scale: {value: [0.4, 1.0]}
   data.flip_prob: {value: 0.0}
-  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # the paper's are too low for 171 updates
+  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # the paper's values are too low for 171 steps
   epochs: {value: 20}
   batch_size: {value: 128}
 finetune:
@@ -82,10 +82,10 @@ finetune:
        balanced-10: balanced-10, balanced-20: balanced-20, balanced-50: balanced-50, train: train}
   data.crop_scale: {value: [0.4, 1.0]}
   data.flip_prob: {value: 0.0}
-  learning_rates: {value: [0.2, 0.8]}   # training multiplies them by batch / 256 = 32 / 256
+  learning_rates: {value: [0.2, 0.8]}   # training multiplies them by batch size / 256 = 32 / 256
   epochs: {value: [30], when: {steps: null}}
   batch_size: {factor: 0.03125, floor: 8}
-segmentation:   # the generated images for segmentation, detection and depth have about 72 px per side
+segmentation:   # the synthetic images for segmentation, detection and depth have about 72 px per side
   crop: {value: 49}
   scales: {value: [0.8, 1.25]}
   learning_rates: {value: [0.03, 0.1]}
@@ -96,7 +96,7 @@ detection:
   test_edge: {value: 56}
   anchors: {value: [12, 24, 36]}
   learning_rate: {value: 0.02}
-  max_gradient_norm: {value: 2.0}   # without a limit, some seeds diverge during the warm-up
+  max_gradient_norm: {value: 2.0}   # without clipping, some seeds diverge during the warm-up
   samples: {value: 32}
   warmup_steps: {value: 40}
   steps: {value: 400}
@@ -104,18 +104,18 @@ detection:
 depth:
   frame: {value: [72, 72]}
   crop: {value: [64, 64]}
-  brightness: {value: 0.02}   # low, because the depths of the stand-in are computed from brightness
+  brightness: {value: 0.02}   # low, because the synthetic depths are computed from brightness
   saturation: {value: [0.8, 1.2]}
   learning_rate: {value: 0.02}
   steps: {value: 100}
   batch_size: {value: 8}
 own:
-  raft_r18_300ep:   # RAFT's CIFAR-10 plays the part of ImageNet; as a dataset for transfer, CIFAR-10 has a stand-in
+  raft_r18_300ep:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet; transfer uses a synthetic CIFAR-10
     data.dataset: {value: digits}
     model.projector: {factor: 0.25, floor: 1}
     model.predictor: {factor: 0.25, floor: 1}
     objective.tau_base: {complement: 5.0}   # trains with Adam, for which no horizon was measured
-    optimizer.base_lr: {relative: 1.0e-2}   # at a tenth of it, linear predictors need five times as many updates
+    optimizer.base_lr: {relative: 1.0e-2}   # at 1e-3, linear predictors need five times as many steps
     schedule.batch_size: {value: 64}
     schedule.bn_batch_size: {value: 64}
   supervised_r50:
@@ -123,23 +123,23 @@ own:
     optimizer.weight_decay: {factor: 1.0}
     schedule.epochs: {value: 20}
     schedule.warmup_epochs: {value: 1}
-  byol_r50_1000ep_batch512:   # half the usual batch; with an eighth, as in the paper, the run would need 6,485 updates
+  byol_r50_1000ep_batch512:   # half the usual batch size; with an eighth, as in the paper, the run would need 6,485 steps
     schedule.batch_size: {value: 64}
     schedule.bn_batch_size: {value: 64}
   byol_r50_1000ep_places365:
-    schedule.epochs: {value: 400}   # 400 epochs of 150 images are 468 updates
+    schedule.epochs: {value: 400}   # 400 epochs of 150 images are 468 steps
   simclr_r50_1000ep_places365:
     schedule.epochs: {value: 400}
   linear_places365:
-    epochs: {value: 200}   # 200 epochs of 120 images are 187 updates
+    epochs: {value: 200}   # 200 epochs of 120 images are 187 steps
   linear_raft:
     data.dataset: {value: digits}
     learning_rates: {value: [5.0e-3]}   # 10 times the paper's value, because there are 20 epochs instead of 100
   transfer_finetune:
-    learning_rates: {value: [0.1, 0.4]}   # training multiplies them by batch / 256 = 32 / 256
+    learning_rates: {value: [0.1, 0.4]}   # training multiplies them by batch size / 256 = 32 / 256
     weight_decays: {value: [0.0]}
     over_learning_rate: {value: false}
-    steps: {value: 40}   # each update uses 32 of the 120 training images
+    steps: {value: 40}   # each step uses 32 of the 120 training images
     batch_size: {value: 32}
   transfer_scratch:   # the same as transfer_finetune, so that Table 3 stays short
     learning_rates: {value: [0.1, 0.4]}
@@ -147,7 +147,7 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 40}
     batch_size: {value: 32}
-methods:   # with the heads of their releases and the narrow outputs above, these two examples collapse (docs/methods.md)
+methods:   # with their original heads and the narrow outputs above, these two examples collapse (docs/methods.md)
   MoCo:
     objective.settings.head_norm: {value: true}
     model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}

@@ -1,4 +1,4 @@
-# BYOL of the main results and of all transfer.
+# BYOL for the main results and transfer.
 # Expect 74.3 top-1 under linear evaluation (91.6 top-5); the paper used 512 TPU v3 cores for 8 hours.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

@@ -1,4 +1,4 @@
-# BYOL with updates of 512 images.
+# BYOL with a batch size of 512.
 # Expect 73.7 top-1 under linear evaluation; the paper used 64 TPU cores for 4 days.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

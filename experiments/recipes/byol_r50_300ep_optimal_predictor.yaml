@@ -1,4 +1,4 @@
-# BYOL with the best linear predictor, no EMA.
+# BYOL with an optimal linear predictor, no EMA.
 # Expect 52.5 top-1 under linear evaluation. Not stated in the paper and chosen here: BYOL's usual projector.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

@@ -1,6 +1,6 @@
-# SimCLR of the main results and of all transfer.
+# SimCLR for the main results and transfer.
 # Expect 90.5 top-1 on CIFAR-10 under linear evaluation (Table 3). The paper prints no ImageNet accuracy for this run.
-# The paper does not state its learning rate and weight decay, which are therefore those of the SimCLR paper.
+# The paper does not state its learning rate and weight decay, so they are taken from the SimCLR paper.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}
 model: {encoder: resnet50, width: 1, norm: batch, projector: [2048, 128], predictor: null, output_norm: true}

@@ -1,4 +1,4 @@
-# SimCLR with its own paper's head and loss.
+# SimCLR with its original head and loss.
 # Expect 67.9 top-1 under linear evaluation (88.5 top-5): the baseline of Tables 16 and 17. The SimCLR of Table 5b
 # differs (69.4).
 recipe_version: 1

@@ -1,10 +1,10 @@
-# Training on labels, the baseline of Table 9.
-# Expect 76.4 top-1 (92.9 top-5) by its own classifier, on the test images, after the last update.
+# Supervised training, the baseline of Table 9.
+# Expect 76.4 top-1 (92.9 top-5) on the test images, from the network's classifier after the last step.
 # Table 9's rows with wider or deeper encoders set model.width and model.encoder. The paper has "up to 200 epochs", the
 # weight decay and label smoothing below, and RandAugment for "all large ResNets", which the rows of these networks set
 # with data.views: randaugment.
-# Not stated in the paper and chosen here: updates of 1024 images that share batch statistics, a learning rate of 0.1 *
-# batch / 256, and no weight decay on biases and norm parameters.
+# Not stated in the paper and chosen here: batch size 1024 with shared batch statistics, a learning rate of 0.1 *
+# batch size / 256, and no weight decay on biases and norm parameters.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: crop_and_flip_only}
 model: {encoder: resnet50, width: 1, norm: batch, projector: [], predictor: null}

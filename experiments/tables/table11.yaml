@@ -1,6 +1,6 @@
 # Table 11: the same runs as in Table 4a, compared with more results from other papers.
 table: "11"
-question: How do more methods compare on Table 4a's tasks?
+question: How do other methods compare on the tasks of Table 4a?
 recipe: byol_r50_1000ep
 seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation

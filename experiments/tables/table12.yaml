@@ -1,6 +1,6 @@
 # Table 12: the same runs as in Table 4b, compared with more results from other papers.
 table: "12"
-question: How do more methods compare on Table 4b's depth?
+question: How do other methods compare on depth estimation?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu

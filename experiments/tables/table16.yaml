@@ -1,6 +1,6 @@
 # Table 16: how small may a batch be, for BYOL and for SimCLR with its original head and loss?
-# Batch statistics and negatives are shared within a batch. An update always has 4096 images: with smaller batches, it
-# averages the gradients of several batches.
+# Batch statistics and negatives are shared within a batch. An optimizer step always uses 4096 images: smaller batches
+# use gradient accumulation.
 table: "16"
 question: How do BYOL and SimCLR depend on the batch size?
 recipe: byol_r50_300ep

@@ -2,7 +2,7 @@
 # stop-gradient alone.
 # The target is a moving average, the online network behind a stop-gradient, or the online network itself.
 table: "19"
-question: Is it the target's moving average or its stop-gradient?
+question: Does the target need an EMA, or only a stop-gradient?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet

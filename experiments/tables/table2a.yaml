@@ -1,6 +1,6 @@
 # Table 2a: fine-tuning a ResNet-50 on 1 % and 10 % of ImageNet's labels, with SimCLR's fixed lists of images.
-# The supervised rows start from random weights, because a supervised encoder has seen all labels. A training from
-# scratch needs more epochs than a fine-tuning, and weight decay; the values are chosen here.
+# The supervised rows start from random weights, because a supervised encoder has seen all labels. Training from
+# scratch needs more epochs than fine-tuning, and weight decay; the values are chosen here.
 table: 2a
 question: How accurate is fine-tuning with few labels?
 recipe: byol_r50_1000ep

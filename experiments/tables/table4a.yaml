@@ -1,5 +1,5 @@
 # Table 4a: transfer of a ResNet-50 to object detection and to semantic segmentation. The paper averages five seeds for
-# segmentation, and does not mention seeds for detection. Here, all evaluations use the same pretraining.
+# segmentation, and does not mention seeds for detection. Here, all evaluations use the same pretraining run.
 table: 4a
 question: How well does BYOL detect and segment objects?
 recipe: byol_r50_1000ep

@@ -2,7 +2,7 @@
 # The target has the initial weights, one of three moving averages of the online network, or the weights of the online
 # network.
 table: "5a"
-question: How quickly should the target network follow?
+question: How quickly should the target network be updated?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet

@@ -1,7 +1,7 @@
 # Table 5b: which components distinguish BYOL from SimCLR?
 # Predictor, target network and negatives (beta) are switched on and off one by one, at 300 epochs.
 table: "5b"
-question: Which of predictor, target and negatives matter?
+question: Do the predictor, target network and negatives matter?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet

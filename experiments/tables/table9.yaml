@@ -2,7 +2,7 @@
 # networks are measured by their own classifier and need no other evaluation. The paper uses RandAugment for "all large
 # ResNets", which is taken to mean all but the smallest.
 table: "9"
-question: How close does BYOL come to supervision, by size?
+question: How close is BYOL to supervised training at each size?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet

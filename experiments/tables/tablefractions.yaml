@@ -1,7 +1,7 @@
-# The runs of Figure 4: a ResNet-50 fine-tuned on balanced subsets of ImageNet's labels. The run on all labels is that
-# of Table 8. The paper's 30 or 50 epochs without weight decay are for pretrained networks; of the supervised baseline it
-# says only "trained from scratch". At 1 and 10 %, ours is trained as in Table 2a. On all labels, it has the 200 epochs
-# and the weight decay of the paper's own supervised baselines (Table 9). The values between them are chosen here.
+# The runs of Figure 4: a ResNet-50 fine-tuned on balanced subsets of ImageNet's labels. The run on all labels is shared
+# with Table 8. The paper's 30 or 50 epochs without weight decay are for pretrained networks; its supervised baseline is
+# described only as "trained from scratch". At 1 and 10 %, our baseline is trained as in Table 2a. On all labels, it uses
+# the 200 epochs and the weight decay of the paper's supervised baselines (Table 9). The values in between are our choice.
 table: fractions
 question: How does fine-tuning depend on the number of labels?
 recipe: byol_r50_1000ep

@@ -4,7 +4,7 @@
 # the RAFT paper's figures), and NP for no predictor.
 # Tan in the name of a method means that only the gradient tangential to the unit sphere is used.
 table: raft1
-question: Does RAFT, which leaves its target, learn like BYOL?
+question: Does RAFT, which repels its target, learn like BYOL?
 recipe: raft_r18_300ep
 seeds: [0, 1, 2]
 evaluate: linear_raft

@@ -1,5 +1,5 @@
 # Multi-crop as in DINO (Caron et al. 2021): two large crops with BYOL's augmentations, and eight small ones.
-# The areas are those for ViTs; examples/methods/dino.py sets those for ResNets.
+# These crop scales are for ViTs; examples/methods/dino.py overrides them for ResNets.
 # The release uses them with `data.augmentation_style: torchvision`.
 extends: byol
 first: {crop_scale: [0.4, 1.0]}
@@ -7,7 +7,7 @@ second: {crop_scale: [0.4, 1.0]}
 further:
   local:
     count: 8
-    size: 0.43   # 96 px beside 224 px
+    size: 0.43   # 96 px when the large crops have 224 px
     multiple_of: 16
     crop_scale: [0.05, 0.4]
     flip_prob: 0.5
