@@ -5,8 +5,8 @@ docs/python.md describes the functions for notebooks and scripts.
 
 from harness.core.version import VERSION
 
-# This file imports nothing from the standard library, not even `typing`: `python -m harness` executes it while the
-# working folder is still on the path.
+# This file imports nothing from the standard library, not even `typing`: `python -m harness` runs it while the
+# working directory is still on sys.path.
 TYPE_CHECKING = False
 
 __version__ = VERSION
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import harness.api when one of its functions is first used, so that `harness --help` waits for no library."""
+        """Import harness.api lazily, so that `harness --help` does not have to load any large library."""
         if name in __all__:
             return getattr(__import__("harness.api", fromlist=[name]), name)
         raise AttributeError(f"module 'harness' has no attribute '{name}'")

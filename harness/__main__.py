@@ -3,8 +3,8 @@
 import os
 import sys
 
-# `python -m` puts the working folder first on the path. It must go before anything else is imported, unless this
-# package comes from there (core/paths.py).
+# `python -m` puts the working directory first on sys.path. Remove it before importing anything else, unless it is
+# where this package is located (core/paths.py).
 if not sys.flags.safe_path and sys.path[0] != os.path.dirname(os.path.dirname(__file__)):
     del sys.path[0]
 

@@ -37,16 +37,16 @@ if TYPE_CHECKING:
 
 @hide_working_folder()
 def experiment(target: Target | None = None, **modifiers: Unpack[Modifiers]) -> Experiment:
-    """Return a method, a table, a recipe, a YAML file or a saved experiment, changed by the options of `harness run`.
+    """Load a method, table, recipe, YAML file or saved experiment, and apply the options of `harness run` to it.
 
-    Nothing is saved. `Study` plans and runs the experiment, and checks its settings at its profile.
+    Nothing is saved. Pass the result to `Study`, which validates it for a profile, and plans or runs it.
     """
     importer = Importer("laptop", print_line, executes=not is_file_name(str(target)))
     targets, changes = parse_input([target or Experiment()], modifiers)
     found, figures, _ = read_targets(targets, importer)
     if len(found) != 1 or figures:
         raise ConfigError(
-            f"{target} is not a single experiment", "pass it to harness.Study, which takes the same modifiers"
+            f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
     return modify_experiment(found[0], importer.import_inputs(use_full_names(changes, found)))
 
@@ -61,12 +61,12 @@ def sweep(
 
 
 def search(target: Target, over: Mapping[str, Any], **options: Any) -> pd.DataFrame:
-    """Run `Study(target, over=over, **options)`, and return the results of all trials and of the winner's test."""
+    """Run `Study(target, over=over, **options)`, and return all trials and the test results of the best trial."""
     return sweep(target, over=over, **options)
 
 
 def evaluate(*encoders: Reference, **options: Any) -> pd.DataFrame:
-    """Run `Study(encoder=encoders, **options)`, and return its results; settings are those of the evaluation."""
+    """Run `Study(encoder=encoders, **options)`, and return its results; settings refer to the evaluation."""
     if not encoders:
         raise ConfigError("there is nothing to evaluate", "name an encoder, such as timm/resnet50.tv_in1k")
     return sweep((), encoder=encoders, **name_evaluation_settings(options))
@@ -78,23 +78,23 @@ def results(*targets: Target, **options: Any) -> pd.DataFrame:
 
 
 def curves(*targets: Target, **options: Any) -> pd.DataFrame:
-    """Return `Study(targets, **options).curves()`: a row for each value that a pretraining has reported so far."""
+    """Return `Study(targets, **options).curves()`: a row for each value logged during pretraining so far."""
     return Study(targets, **options).curves()
 
 
 @hide_working_folder()
 def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop") -> nn.Module:
-    """Return an encoder as a torch module with torch's own batch norms, in eval mode on the CPU.
+    """Load an encoder as a torch module with standard batch norm layers, in eval mode on the CPU.
 
-    It maps images (N, 3, H, W) to features (N, features). Every encoder, also one from elsewhere, expects RGB values
-    that are normalised with the mean and standard deviation of ImageNet.
+    The encoder maps images (N, 3, H, W) to features (N, features). All encoders, including imported models, expect RGB
+    values that are normalised with the ImageNet mean and standard deviation.
 
     Args:
-        encoder: a cell such as `table5b:byol`, an experiment with one cell, the first characters of a run key, or an
-            encoder from elsewhere, such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for the
-            encoder that it evaluates. `table5b:byol@100` is the snapshot after 100 epochs.
+        encoder: a cell such as `table5b:byol`, an experiment with one cell, a run key or its prefix, or an external
+            encoder such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation run selects the encoder that
+            was evaluated. `table5b:byol@100` is the snapshot after 100 epochs.
         seed: the seed of the cell; by default, its first seed.
-        profile: the scale of the experiments.
+        profile: the profile that the cell was run with.
 
     """
     reference = address_with_seed(to_plain(encoder, "encoder"), seed)
@@ -103,16 +103,16 @@ def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profi
 
 @hide_working_folder()
 def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> Method:
-    """Return the method of a finished pretraining with all its networks, in eval mode on the CPU.
+    """Load the method of a finished pretraining run with all its networks, in eval mode on the CPU.
 
-    BYOL has `online.encoder`, `online.projector`, `predictor` and `target`. A custom method is built by the run's copy
-    of its Python file. The batch norms are torch's own.
+    BYOL has `online.encoder`, `online.projector`, `predictor` and `target`. A custom method is built from the copy of
+    its Python file that was saved with the run. The networks use standard batch norm layers.
 
     Args:
-        run: a cell such as `table5b:byol`, an experiment with one cell, or the first characters of a run key. The key
-            of an evaluation stands for the pretraining that it evaluates.
+        run: a cell such as `table5b:byol`, an experiment with one cell, or a run key or its prefix. The key of an
+            evaluation run selects the pretraining run that was evaluated.
         seed: the seed of the cell; by default, its first seed.
-        profile: the scale of the experiments.
+        profile: the profile that the cell was run with.
 
     """
     return load_named_method(address_with_seed(to_plain(run, "run"), seed), profile).eval()

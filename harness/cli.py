@@ -1,7 +1,7 @@
 """Parse the command line and run the command.
 
-Each verb is a file in `commands/`, whose `add_arguments(parser)` declares the verb's arguments and sets `command` to
-the function that takes them.
+Each command is a module in `commands/`. Its `add_arguments(parser)` declares the arguments and sets `command` to the
+function that receives them.
 
 Exit codes: 0 for success, 1 if a run or check failed or a dataset is missing, 2 for an error that the user has to fix.
 """
@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
-from harness.commands.shorthands import VERB_SYNONYMS, expand_shorthands, refuse_with_advice
+from harness.commands.shorthands import COMMAND_SYNONYMS, expand_shorthands, refuse_with_advice
 from harness.core.driver_shutdown import RESUME_HINT
 from harness.core.errors import ConfigError, UserError, is_disk_full
 from harness.core.files import is_storage_failure
@@ -29,46 +29,46 @@ from harness.core.text import escape_controls
 from harness.core.version import VERSION
 
 
-class Verb(NamedTuple):
-    """The summary of a verb, and the arguments of a typical use."""
+class Command(NamedTuple):
+    """The summary of a command and example arguments, for `--help`."""
 
     summary: str
     example: str
 
 
 RUN_ALIASES = {
-    "sweep": Verb("compare values of settings", "byol simclr --grid batch_size=32,128,512"),
-    "search": Verb("look for the best values", "byol --over lr=log:0.02:2 --trials 12"),
-    "evaluate": Verb("compare trained encoders by a linear probe", "timm/resnet50.tv_in1k --profile imagenet"),
+    "sweep": Command("run a grid of hyperparameters", "byol simclr --grid batch_size=32,128,512"),
+    "search": Command("search for the best hyperparameters", "byol --over lr=log:0.02:2 --trials 12"),
+    "evaluate": Command("evaluate encoders with a linear probe", "timm/resnet50.tv_in1k --profile imagenet"),
 }
-VERB_GROUPS = {
-    "Experiments: these verbs all take the same targets and modifiers": {
-        "run": Verb("execute the missing runs, then write the report", "table5b --seeds 1"),
-        "plan": Verb("show what would run and its cost; start nothing", "table5b --profile imagenet --gpus 64"),
-        "doctor": Verb("check whether the runs can work here, and how to fix problems", "table5b --profile imagenet"),
-        "smoke-test": Verb("find problems within minutes, by a dry run", "table5b --profile imagenet"),
-        "status": Verb("show what is running; with a target, every run", "table5b"),
-        "report": Verb("write tables and figures, or a PDF report, from finished runs", "table5b"),
+COMMAND_GROUPS = {
+    "Experiments (these commands share their targets and experiment options)": {
+        "run": Command("start or resume the missing runs, then write the report", "table5b --seeds 1"),
+        "plan": Command("estimate the cost without running anything", "table5b --profile imagenet --gpus 64"),
+        "doctor": Command("check this machine or cluster, and suggest fixes", "table5b --profile imagenet"),
+        "smoke-test": Command("train for a few steps to find problems early", "table5b --profile imagenet"),
+        "status": Command("show what is running, or the state of all runs of a target", "table5b"),
+        "report": Command("write tables and figures, or a PDF report, from finished runs", "table5b"),
     },
     "Aliases of run": RUN_ALIASES,
     "Data and encoders": {
-        "prepare": Verb("prepare datasets; without a name, list all of them", "table3 --download"),
-        "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
-        "export": Verb("write an encoder, or all results, for use elsewhere", "results --out results.json.gz"),
+        "prepare": Command("prepare datasets, or list them if no name is given", "table3 --download"),
+        "import": Command("import an external encoder for use in tables", "resnet50.pth --as theirs"),
+        "export": Command("export an encoder or all results to a file", "results --out results.json.gz"),
     },
-    "Look up and maintain": {
-        "list": Verb("list the methods, tables, figures, recipes, profiles and saved experiments", "tables"),
-        "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),
-        "config": Verb("list a recipe's or this site's settings", "settings byol lr"),
-        "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
-        "clean": Verb("delete caches and named runs, after confirmation, or retire a run", "table5b:byol"),
+    "Inspect and maintain": {
+        "list": Command("list the methods, tables, figures, recipes, profiles and saved experiments", "tables"),
+        "explain": Command("show which runs produced a number, and their costs", "table5b:byol"),
+        "config": Command("list the settings of a recipe, or of this machine or cluster", "settings byol lr"),
+        "mlflow": Command("open the MLflow UI, or sync all runs to MLflow", "ui --port 5001"),
+        "clean": Command("delete caches or runs (asks first), or exclude a run from the tables", "table5b:byol"),
     },
 }
-VERBS = {name: verb for group in VERB_GROUPS.values() for name, verb in group.items()}
+COMMANDS = {name: command for group in COMMAND_GROUPS.values() for name, command in group.items()}
 
 
 class _StoreOnce(argparse.Action):
-    """Stores the value of an option, and refuses a second one, which argparse would let win in silence."""
+    """Stores an option's value and rejects a conflicting value, which argparse would silently accept."""
 
     is_given = False
 
@@ -82,7 +82,7 @@ class _StoreOnce(argparse.Action):
 
 
 class _Parser(argparse.ArgumentParser):
-    """Parses arguments, and reports a wrong command in one line, like all other errors that the user can fix."""
+    """An argument parser that reports usage errors in one line, like all other user errors."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -96,57 +96,57 @@ class _Parser(argparse.ArgumentParser):
         raise ConfigError(f"{message} (see {self.prog} --help)")
 
 
-def _describe_verbs() -> str:
-    """List the verbs in their groups, each with its summary and an example."""
+def _describe_commands() -> str:
+    """List the commands in their groups, each with its summary and an example."""
     lines = []
-    for title, group in VERB_GROUPS.items():
+    for title, group in COMMAND_GROUPS.items():
         lines += ["", f"{title}:"]
-        for name, verb in group.items():
-            lines += [f"  {name:16}{verb.summary}", f"{'':20}$ harness {name} {verb.example}".rstrip()]
+        for name, command in group.items():
+            lines += [f"  {name:16}{command.summary}", f"{'':20}$ harness {name} {command.example}".rstrip()]
     return "\n".join(lines[1:])
 
 
-def add_verb_arguments(verb: str, parser: argparse.ArgumentParser) -> None:
-    """Import the file of a verb, and add the verb's arguments to the parser."""
-    module = "run" if verb in RUN_ALIASES else verb.replace("-", "_")
+def add_command_arguments(command: str, parser: argparse.ArgumentParser) -> None:
+    """Import a command's module, and add the command's arguments to the parser."""
+    module = "run" if command in RUN_ALIASES else command.replace("-", "_")
     if keyword.iskeyword(module):
         module += "_"
     import_module(f"harness.commands.{module}").add_arguments(parser)
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    """Parse a command line; the result has the verb's arguments, and its function as `command`.
+    """Parse a command line into the command's arguments and, under `command`, the function to call.
 
-    Only the file of the verb that was typed is imported, so that `--help` answers at once.
+    Only the module of the requested command is imported, which keeps `--help` fast.
     """
     parser = _Parser(
         prog="harness",
         description="Self-supervised learning: reproduce the BYOL paper's tables, and add custom methods and encoders.",
-        epilog=_describe_verbs(),
+        epilog=_describe_commands(),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--version", action="version", version=VERSION)
     subparsers = parser.add_subparsers(
-        required=True, metavar="VERB", help="see below; `harness VERB --help` lists its options"
+        required=True, metavar="COMMAND", help="see below; `harness COMMAND --help` lists its options"
     )
     positional = [word for word in arguments if not word.startswith("-")]
     command_name = positional[0] if positional else ""
     refuse_with_advice(command_name)
     words = list(arguments)
-    if command_name in VERB_SYNONYMS:
-        words[words.index(command_name)] = VERB_SYNONYMS[command_name]
-        command_name = VERB_SYNONYMS[command_name]
+    if command_name in COMMAND_SYNONYMS:
+        words[words.index(command_name)] = COMMAND_SYNONYMS[command_name]
+        command_name = COMMAND_SYNONYMS[command_name]
     if command_name == "run" and "--list" in words:  # what could be run
         return parse_arguments(["list"])
-    for verb, (summary, example) in VERBS.items():
-        subparser = subparsers.add_parser(verb, description=summary, epilog=f"example: harness {verb} {example}")
-        if verb == command_name:
-            add_verb_arguments(verb, subparser)
+    for name, (summary, example) in COMMANDS.items():
+        subparser = subparsers.add_parser(name, description=summary, epilog=f"example: harness {name} {example}")
+        if name == command_name:
+            add_command_arguments(name, subparser)
             if "[--set " in (usage := subparser.format_usage()):
-                start = words.index(verb) + 1
+                start = words.index(name) + 1
                 words[start:] = expand_shorthands(words[start:], usage)
     parsed, unknown = parser.parse_known_args(words)
-    if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the verb's options
+    if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the command's options
         subparser = subparsers.choices[command_name]
         near = difflib.get_close_matches(unknown[0], re.findall(r"--[\w-]+", subparser.format_usage()), n=1)
         hint = f"; did you mean {near[0]}?" if near else ""

@@ -64,7 +64,7 @@ def test_imports_are_lazy() -> None:
     assert done.stdout.split() == ["[]", "[]"]
 
 
-def test_results_are_those_of_the_table(home: Path) -> None:
+def test_results_match_the_table(home: Path) -> None:
     """Check that `results` has the number that the earlier version wrote into Table 5b, and a row for missing runs."""
     before = {path: path.stat().st_mtime_ns for path in home.rglob("*")}
     frame = harness.results("table5b").set_index(["metric", "experiment", "cell", "seed"])
@@ -84,7 +84,7 @@ def test_results_are_those_of_the_table(home: Path) -> None:
     assert {path: path.stat().st_mtime_ns for path in home.rglob("*")} == before, "no file may be written"
 
 
-def test_curves_have_every_report_of_finished_and_unfinished_pretrainings(home: Path) -> None:
+def test_curves_have_all_logged_values_of_finished_and_unfinished_runs(home: Path) -> None:
     losses = harness.curves("table5b").query("metric == 'pretrain.loss'")
     assert losses.groupby(["cell", "seed"]).size().to_dict() == {("byol", 0): 20, ("simclr", 0): 12}
     byol = losses.query("cell == 'byol'")

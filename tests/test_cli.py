@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from harness.cli import VERB_GROUPS, VERBS, main, parse_arguments
+from harness.cli import COMMAND_GROUPS, COMMANDS, main, parse_arguments
 from harness.config.expand import expand_table
 from harness.specs.datasets import list_public_datasets
 from harness.specs.run_key import to_json_value
@@ -104,7 +104,7 @@ def test_a_suggestion_replaces_the_list_of_all_names(fails: Fails, arguments: st
     assert not mentions(fails(*arguments.split()), other)
 
 
-@pytest.mark.parametrize("verb", ["run", "report"])
+@pytest.mark.parametrize("command", ["run", "report"])
 @pytest.mark.parametrize(
     ("file", "old", "new"),
     [
@@ -114,13 +114,13 @@ def test_a_suggestion_replaces_the_list_of_all_names(fails: Fails, arguments: st
     ],
 )
 def test_a_mistake_in_a_file_is_located_before_any_run(
-    fails: Fails, checkout: Path, verb: str, file: str, old: str, new: str
+    fails: Fails, checkout: Path, command: str, file: str, old: str, new: str
 ) -> None:
     path = checkout / file
     text = path.read_text(encoding="utf-8")
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
-    assert re.search(rf"{file}:\d+", fails(verb, "table5b"))
+    assert re.search(rf"{file}:\d+", fails(command, "table5b"))
 
 
 @pytest.mark.slow
@@ -129,8 +129,8 @@ def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: 
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
-    for verb, *options in (["plan", "--runs"], ["status"], ["report"]):
-        assert main([verb, "5b", *options]) == 0
+    for command, *options in (["plan", "--runs"], ["status"], ["report"]):
+        assert main([command, "5b", *options]) == 0
         told, complaint = capsys.readouterr()
         assert mentions(complaint, path, "Expecting property name")
         assert "Table 5b" in told or "unreadable" in told
@@ -245,12 +245,12 @@ def test_version_and_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert said in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_every_verb_has_its_file(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("command", COMMANDS)
+def test_every_command_has_its_file(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as left:
-        main([verb, "--help"])
+        main([command, "--help"])
     assert left.value.code == 0
-    assert capsys.readouterr().out.startswith(f"usage: harness {verb} [-h]")
+    assert capsys.readouterr().out.startswith(f"usage: harness {command} [-h]")
 
 
 LIBRARIES_OF_A_COMMAND = """
@@ -291,11 +291,11 @@ def test_a_closed_pipe_is_no_error() -> None:
     assert not told.stderr
 
 
-def test_the_help_groups_the_verbs_and_every_example_can_be_typed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_groups_the_commands_and_every_example_parses(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--help"])
     told = capsys.readouterr().out
     examples = [shlex.split(line)[2:] for line in told.splitlines() if line.lstrip().startswith("$ harness ")]
-    assert [words[0] for words in examples] == list(VERBS)
+    assert [words[0] for words in examples] == list(COMMANDS)
     assert all(callable(parse_arguments(words).command) for words in examples)
-    assert all(f"\n\n{title}:\n  {next(iter(verbs))} " in told for title, verbs in VERB_GROUPS.items())
+    assert all(f"\n\n{title}:\n  {next(iter(commands))} " in told for title, commands in COMMAND_GROUPS.items())

@@ -1,4 +1,4 @@
-"""Run the tests marked `gpu` on stand-in GPUs. They need a process of their own, which loads the stand-in first."""
+"""Run the tests marked `gpu` on the mock CUDA runtime, in a separate process that loads the mock first."""
 
 from __future__ import annotations
 

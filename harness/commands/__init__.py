@@ -1,1 +1,1 @@
-"""The verbs of the command line, one file for each: they parse, call `harness.study`, and print."""
+"""One module per command. Each parses its arguments, calls `harness.study`, and prints the result."""

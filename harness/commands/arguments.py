@@ -1,4 +1,4 @@
-"""Arguments that several verbs take, and the types of their values."""
+"""Arguments and argument types that several commands share."""
 
 from __future__ import annotations
 
@@ -12,17 +12,19 @@ def read_default_profile() -> str:
 
 def add_profile(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--profile", default=read_default_profile(), help="scale; see `harness list profiles` (default: %(default)s)"
+        "--profile",
+        default=read_default_profile(),
+        help="scale of the experiments; see `harness list profiles` (default: %(default)s)",
     )
 
 
 def add_run_address(parser: ArgumentParser) -> None:
-    """Add the address of one run, and the profile at which the address of a cell is meant."""
+    """Add the argument that identifies a run, and the profile in which to look up a cell."""
     add_profile(parser)
     parser.add_argument(
         "address",
         metavar="RUN",
-        help="a run key or its first characters, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
+        help="a run key or its prefix, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
     )
 
 
@@ -32,5 +34,5 @@ def add_json(parser: ArgumentParser) -> None:
 
 def positive_int(text: str) -> int:
     if not text.isdigit() or int(text) < 1:
-        raise ArgumentTypeError(f"must be a whole number of at least 1, not {text!r}")
+        raise ArgumentTypeError(f"must be an integer of at least 1, not {text!r}")
     return int(text)

@@ -1,4 +1,4 @@
-"""`harness clean`: delete caches and the runs that are named, or take a run out of the tables."""
+"""`harness clean`: delete caches and the given runs, or exclude a run from the tables."""
 
 from __future__ import annotations
 
@@ -44,23 +44,26 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--states",
         action="store_true",
-        help="delete only what harness.load_method reads, of the named runs or else of all; results and encoders stay",
+        help="delete only the final training states that harness.load_method reads (of all runs, unless NAME is "
+        "given); results and encoders are kept",
     )
     parser.add_argument(
         "--snapshots",
         action="store_true",
-        help="delete only what --snapshot-every has kept, of the named runs or else of all; final encoders stay",
+        help="delete only the snapshots from --snapshot-every (of all runs, unless NAME is given); final encoders "
+        "are kept",
     )
     parser.add_argument("--yes", action="store_true", help="delete without asking")
     parser.add_argument(
         "--retire",
         dest="address",
         metavar="RUN",
-        help="only exclude from the tables: a key and what is made from it, or the evaluations of a cell or experiment",
+        help="exclude runs from the tables without deleting them: a run key and the runs that depend on it, or the "
+        "evaluations of a cell or experiment",
     )
-    parser.add_argument("--reason", help="why it is retired, for its record and for MLflow")
+    parser.add_argument("--reason", help="why the run is retired; saved in the run's record and in MLflow")
     parser.add_argument(
-        "--restore", nargs="+", metavar="NAME", help="undo the retirement of runs, cells or experiments"
+        "--restore", nargs="+", metavar="NAME", help="undo --retire for these runs, cells or experiments"
     )
     add_profile(parser)
     parser.set_defaults(command=clean)
@@ -79,17 +82,18 @@ def clean(
 ) -> int:
     """Delete files, or retire or restore runs."""
     if bool(address) != bool(reason):
-        raise ConfigError("--retire and --reason need each other")
+        raise ConfigError("--retire and --reason must be used together")
     actions = [action for action in (names or states or snapshots, address, restore) if action]
     if len(actions) > 1:
-        raise ConfigError("names, --states or --snapshots to delete, --retire and --restore exclude each other")
+        raise ConfigError("choose only one action: delete (NAME, --states, --snapshots), --retire or --restore")
     site = read_site()
     if address and reason:
         return _retire_runs(address, reason, profile, site)
     if restore:
         restored = restore_runs(site.runs, _find_named_runs(restore, profile, site))
         if not restored:
-            raise ConfigError(f"{' '.join(restore)}: no finished run is retired, or its repetition has finished too")
+            problem = "nothing to restore: no finished run is retired, or the run has already been repeated"
+            raise ConfigError(f"{' '.join(restore)}: {problem}")
         return _announce("restored", restored, site)
     if states or snapshots:
         keys = _find_named_runs(names, profile, site) if names else set(site.runs.keys())
@@ -98,7 +102,7 @@ def clean(
     keys = _spare_pretrainings(names, profile, site)
     _delete_files(partial(_list_files, keys, site), keys, site, yes)
     if not names and (kept := _list_kept_files(site.runs.keys(), site, states=True)):
-        print_line(f"kept: {_megabytes(kept)} of last states of pretrainings; `harness clean --states` deletes them")
+        print_line(f"kept: {_megabytes(kept)} of final training states; `harness clean --states` deletes them")
     if not names and (kept := _list_kept_files(site.runs.keys(), site, snapshots=True)):
         print_line(f"kept: {_megabytes(kept)} of snapshots; `harness clean --snapshots` deletes them")
     return 0
@@ -107,12 +111,14 @@ def clean(
 def _retire_runs(name: str, reason: str, profile: str, site: Site) -> int:
     keys = _spare_pretrainings([name], profile, site)
     if not keys:
-        raise ConfigError(f"{name} has no evaluation at the profile {profile}", "name a pretraining by its key")
+        raise ConfigError(
+            f"{name} has no evaluation runs with the {profile} profile", "to retire a pretraining run, give its run key"
+        )
     return _announce("retired", retire_runs(site.runs, keys, reason), site)
 
 
 def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]:
-    """Return the keys of the named runs; those of an experiment include the runs that it had with earlier settings."""
+    """Return the keys of the named runs. For an experiment, this includes runs with its earlier settings."""
     experiments = {}
     for (its_profile, experiment), index in read_all_indexes(site.home).items():
         if its_profile == profile:
@@ -126,13 +132,13 @@ def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]
         elif KEY_START.fullmatch(name):
             keys.add(resolve_run_key(name, profile, site.runs))
         else:
-            problem = f"'{name}' is no key, no cell, and no experiment that has been run at the profile {profile}"
-            raise ConfigError(problem, f"these have been: {', '.join(experiments) or 'none'}")
+            problem = f"'{name}' is not a run key, a cell, or an experiment that was run with the {profile} profile"
+            raise ConfigError(problem, f"available experiments: {', '.join(experiments) or 'none'}")
     return keys
 
 
 def _spare_pretrainings(names: Sequence[str], profile: str, site: Site) -> set[str]:
-    """Return the keys of the named runs; a pretraining, which anybody may need, is named only by its key."""
+    """Return the keys of the named runs. Pretraining runs are shared, so they count only if given by run key."""
     key_starts = tuple(name for name in names if KEY_START.fullmatch(name))
     keys = set()
     spared = []
@@ -156,12 +162,12 @@ def _print_pretrainings(records: Sequence[Record], site: Site) -> None:
         size = measure_garbage(site.runs.run_folder(record.key), "").bytes
         texts = map(escape_controls, (record.key, address, spec["data"]["dataset"], record.state))
         table.add_row(*texts, str(spec["schedule"]["epochs"]), str(spec["seed"]), f"{hours:.2f}", f"{size / 1e6:.1f}")
-    print_line("these pretrainings stay, because other experiments may need them; only their keys name them:")
+    print_line("keeping these pretraining runs, which other experiments may need; give their run keys to include them:")
     print_table(table)
 
 
 def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str], site: Site, yes: bool) -> None:
-    """Print files, and delete them after confirmation; `keys` are the whole runs among them, for MLflow."""
+    """List files and delete them after confirmation. If `keys` names entire runs, also update MLflow."""
     listed = list_files()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
@@ -186,7 +192,7 @@ def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str]
         _update_mlflow(site)
     print_line(f"deleted {_megabytes(deleted)}")
     if failures:
-        problem = f"{len(failures)} of {len(failures) + len(deleted)} could not be deleted, such as {failures[0]}"
+        problem = f"{len(failures)} of {len(failures) + len(deleted)} paths could not be deleted, such as {failures[0]}"
         raise ConfigError(problem, WRITE_REMEDY)
 
 
@@ -204,7 +210,7 @@ def _list_kept_files(
 
 def _list_files(keys: Collection[str], site: Site) -> list[Garbage]:
     if keys and driver_is_running(site.ray_folder):
-        raise ConfigError(f"a sweep is running in {site.home}, and may need these runs", "delete them after its end")
+        raise ConfigError(f"a sweep is running in {site.home}, and may need these runs", "wait until it finishes")
     named = []
     for key, record in site.runs.read_all(sorted(keys), print_notice).items():
         named.append(measure_garbage(site.runs.run_folder(key), f"the whole run: {record.kind}, {record.state}"))
@@ -228,7 +234,7 @@ def _announce(action: str, records: Sequence[Record], site: Site) -> int:
 def _update_mlflow(site: Site) -> None:
     file = find_sqlite_file(site.tracking_uri)
     try:
-        if file is None or file.exists():  # an empty store is not worth the seconds of MLflow's import
+        if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
             sync_home(site)
     except TrackingError as error:
         print_notice(f"{error}; `harness mlflow sync` updates MLflow later")

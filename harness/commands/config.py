@@ -25,17 +25,17 @@ from harness.study.inputs import Importer
 LINE_WIDTH = 100
 
 
-def add_arguments(verb: ArgumentParser) -> None:
-    subjects = verb.add_subparsers(required=True)
-    site = subjects.add_parser("site", help="show the settings of this site and where each is set")
+def add_arguments(command_parser: ArgumentParser) -> None:
+    subjects = command_parser.add_subparsers(required=True)
+    site = subjects.add_parser("site", help="show the settings of this machine or cluster, and where each is set")
     site.add_argument("key", nargs="?", metavar="KEY", help="print only this value: home, data, tracking_uri ...")
     site.set_defaults(command=show_site)
-    meaning = "let the .harness and the checkout of the working folder execute code, as your own do"
+    meaning = "allow the .harness directory and the checkout in the working directory to run code"
     subjects.add_parser("trust", help=meaning).set_defaults(command=trust)
-    parser = subjects.add_parser("settings", help="list the settings of a recipe, with their values and meanings")
+    parser = subjects.add_parser("settings", help="list the settings of a recipe, with their values and descriptions")
     add_profile(parser)
     parser.add_argument("recipe", metavar="RECIPE", help="a method such as byol, or a recipe; see `harness list`")
-    parser.add_argument("word", nargs="?", metavar="WORD", help="only the settings for this word, such as lr or views")
+    parser.add_argument("word", nargs="?", metavar="WORD", help="show only matching settings, such as lr or views")
     parser.add_argument(
         "--evaluate", default=DEFAULT_EVALUATION, metavar="NAME", help="the evaluation (default: %(default)s)"
     )
@@ -43,7 +43,7 @@ def add_arguments(verb: ArgumentParser) -> None:
 
 
 def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
-    """Print each setting by the name that sweeps use, with its value at the paper's scale and at the profile."""
+    """Print the name of each setting, its value in the paper and its value with the given profile."""
     paper = read_settings(recipe, evaluate, PAPER_PROFILE)
     here = read_settings(recipe, evaluate, profile)
     names = list(here)
@@ -52,7 +52,7 @@ def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
         names = list(dict.fromkeys(find_settings(word, names) + containing))
         if not names:
             raise ConfigError(
-                f"no setting of {recipe} matches '{word}'", f"`harness config settings {recipe}` lists all"
+                f"no setting of {recipe} matches '{word}'", f"`harness config settings {recipe}` lists all settings"
             )
     name_width = max(len("setting"), *map(len, names))
     value_width = max(len("paper"), *(len(paper[name][0]) for name in names))
@@ -66,7 +66,7 @@ def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
 
 
 def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[str, str]]:
-    """Return the value, written as it can be typed, and the meaning of each setting by its name."""
+    """Map the name of each setting to its value, in command-line syntax, and its description."""
     named = resolve_short_names({"methods": [recipe], "evaluate": evaluate})
     experiment = Experiment().extend(named, {"": "RECIPE", "evaluate": "--evaluate"})
     experiment = Importer(profile, print_notice).import_from_recipes(experiment)
@@ -104,7 +104,7 @@ def show_site(key: str | None) -> int:
 
 
 def trust() -> int:
-    """Accept the home and the checkout of the working folder for all later commands."""
+    """Trust the results directory and the checkout in the working directory from now on."""
     folder = trust_output_root()
-    print_line(f"commands now use the runs and experiments in {folder}, and execute the code that they name")
+    print_line(f"commands now use the runs and experiments in {folder}, and run the code that they refer to")
     return 0

@@ -1,4 +1,4 @@
-"""`harness doctor`: check whether this machine or cluster can make the requested tables."""
+"""`harness doctor`: check whether this machine or cluster can run the requested tables."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def doctor(json: bool, **arguments: Any) -> int:
     """Print one line for each finding; return 1 if a check fails, else 0."""
-    require_answering_storage()  # making a study already reads it
+    require_answering_storage()  # creating a Study already reads from storage
     findings = []
     for finding in make_study(arguments).doctor():
         findings.append(finding)
@@ -45,7 +45,7 @@ def doctor(json: bool, **arguments: Any) -> int:
 
 
 def _print_finding(finding: Finding) -> None:
-    """Print columns of fixed widths, since later lines are not known yet, and the remedy below the last one."""
+    """Print a finding and its suggested fix. Column widths are fixed, because findings are printed as they arrive."""
     state = Text(f"{finding.state:4}", style=STATE_COLOURS[finding.state])
     subject = f"  {finding.check:7}  {finding.where:12}  "
     Console().print(Text.assemble(state, subject, finding.found), soft_wrap=True)
@@ -54,7 +54,7 @@ def _print_finding(finding: Finding) -> None:
 
 
 def check_job(_gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
-    """Find only the mistakes in the command; everything else is for the doctor to report."""
+    """Validate only the command line; the job itself reports all other problems."""
     del arguments["json"]
     make_study(arguments).status()
     return JobCommand(words)

@@ -23,7 +23,9 @@ from harness.study.sharing import export_results
 def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     parser.add_argument(
-        "address", metavar="results|ENCODER", help=f"all results, a run key or its first characters, {ENCODER_HELP}"
+        "address",
+        metavar="results|ENCODER",
+        help=f"`results` for all results, or a run key or its prefix, {ENCODER_HELP}",
     )
     parser.add_argument(
         "--format",
@@ -39,7 +41,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         type=Path,
         default=None,
         metavar="FILE",
-        help="default: results.json.gz, or named by encoder and key",
+        help="default: results.json.gz, or the encoder's name and run key",
     )
     parser.set_defaults(command=export)
 

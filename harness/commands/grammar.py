@@ -1,4 +1,4 @@
-"""The targets and modifiers that `run`, `plan`, `smoke-test`, `doctor`, `status` and `report` all take."""
+"""The targets and options shared by `run`, `plan`, `smoke-test`, `doctor`, `status` and `report`."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from harness.study.study import Study
 
 TARGETS_HELP = (
     "methods (byol, simclr, raft, dino, or a .py file; several give one table), tables (table5b or 5b; table14 for all "
-    "its parts; `tables` for all; no-table9 to leave one out), figures (figure3a; `figures`), `findings`, recipes "
-    "(byol_r50_300ep), YAML files, or names of saved experiments; `harness list` says what each is"
+    "its parts; `tables` for all; no-table9 to skip Table 9), figures (figure3a; `figures`), `findings`, recipes "
+    "(byol_r50_300ep), YAML files, or names of saved experiments; `harness list` describes them"
 )
 SETTINGS_HELP = (
-    "Name a setting by any last part of its path, such as epochs for schedule.epochs, or by a synonym such as lr, tau, "
-    "backbone, optimizer or augmentations. Settings of the evaluation start with `evaluate.`. lr is the base learning "
-    "rate; `plan` shows the peak. batch_size is global, over all GPUs. Table 16 instead varies bn_batch_size, the "
-    "images that share batch norm statistics, which also limits the negatives. `harness config settings byol` lists "
-    "all settings."
+    "Name a setting by its full path (schedule.epochs), the end of its path (epochs), or an alias such as lr, tau, "
+    "backbone, optimizer or augmentations. Evaluation settings start with `evaluate.`. lr is the base learning rate; "
+    "`plan` shows the peak learning rate. batch_size is the global batch size across all GPUs. Table 16 instead varies "
+    "bn_batch_size, the number of images that share batch norm statistics, which also limits the number of negatives. "
+    "`harness config settings byol` lists all settings."
 )
 
 
@@ -49,14 +49,14 @@ class _AddLabel(Action):
             name = getattr(options, "last_row", "")
             text = str(argument)
         if not name:
-            raise ArgumentError(self, "must be NAME=TEXT, or follow the --encoder or --method whose row it names")
+            raise ArgumentError(self, "must be NAME=TEXT, or follow the --encoder or --method that it labels")
         if name.strip() in (options.labels or {}):
             raise ArgumentError(self, f"{name} is given twice, but takes only one label")
         options.labels = {**(options.labels or {}), name.strip(): text.strip()}
 
 
 class _AddSetting(Action):
-    """Collects the value of each setting for `--set`, and otherwise its values or a range such as `log:0.01:1:5`."""
+    """Collects settings: one value each for `--set`, otherwise a list or a range such as `log:0.01:1:5`."""
 
     def __call__(
         self, _parser: ArgumentParser, options: Namespace, argument: object, option: str | None = None
@@ -104,72 +104,72 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="only these cells, such as byol or 'byol_*,simclr'; reports always include all cells",
     )
 
-    add = parser.add_argument_group("modifiers, which change any target", SETTINGS_HELP).add_argument
+    add = parser.add_argument_group("experiment options", SETTINGS_HELP).add_argument
     add(
         "--set",
         action=_AddSetting,
         metavar="SETTING=VALUE",
-        help="a new value for all runs, such as epochs=100; `--epochs 100` and a bare `epochs=100` mean the same",
+        help="override a setting for all runs, such as epochs=100; same as `--epochs 100` or just `epochs=100`",
     )
     add(
         "--grid",
         action=_AddSetting,
         metavar="SETTING=VALUES",
-        help="values to try, such as 0.9,0.99 or log:0.1:1:5; several give all combinations",
+        help="values to sweep, such as 0.9,0.99 or log:0.1:1:5; repeat the option to run all combinations",
     )
-    add("--paired", action=_AddSetting, metavar="SETTING=VALUES", help="values that belong together, in order")
-    add("--method", action=_AddRow, help="a row for a method, a recipe or a .py file (docs/methods.md); repeatable")
+    add("--paired", action=_AddSetting, metavar="SETTING=VALUES", help="like --grid, but the value lists are zipped")
+    add("--method", action=_AddRow, help="add a row for a method, recipe or .py file (docs/methods.md); repeatable")
     add(
         "--encoder",
         action=_AddRow,
-        help="a row for a trained encoder: a file, or a model such as facebook/dinov2-small; repeatable",
+        help="add a row for a pretrained encoder: a file, or a model such as facebook/dinov2-small; repeatable",
     )
-    add("--data", metavar="FOLDER|DATASET", help="the images for training and evaluation")
-    add("--evaluate-on", metavar="FOLDER|DATASET", help="other images for the evaluation")
+    add("--data", metavar="FOLDER|DATASET", help="the dataset for pretraining and evaluation")
+    add("--evaluate-on", metavar="FOLDER|DATASET", help="a different dataset for evaluation")
     add(
         "--evaluate",
         action="append",
         metavar="NAME|FILE",
-        help="linear (default), knn, logistic (default for custom data), another evaluation, or none; repeat it for "
-        "further columns, of which the first chooses the winner",
+        help="linear (default), knn, logistic (default for custom data), another evaluation, or none; repeat the "
+        "option to add columns; the first evaluation selects the best cell",
     )
-    add("--seeds", type=positive_int, metavar="N", help="number of seeds; in a search, those of its winners")
-    add("--first-seed", type=int, metavar="N", help="count seeds from N instead of 0; `--seed N` means the same")
-    add("--snapshot-every", type=int, metavar="N", help="keep the encoder every N epochs; evaluate RUN@N or RUN@all")
-    add("--test", choices=["chosen", "all"], help="test results of each method's best cell (default), or of all")
-    add("--name", help="of the experiment (default: made from the other arguments)")
+    add("--seeds", type=positive_int, metavar="N", help="number of seeds (in a search: for rerunning the best trials)")
+    add("--first-seed", type=int, metavar="N", help="start the seeds at N instead of 0; same as `--seed N`")
+    add("--snapshot-every", type=int, metavar="N", help="save the encoder every N epochs; evaluate RUN@N or RUN@all")
+    add("--test", choices=["chosen", "all"], help="show test scores for each method's best cell (default) or all")
+    add("--name", help="name of the experiment (default: derived from the other arguments)")
     add(
         "--label",
         dest="labels",
         action=_AddLabel,
         metavar="[NAME=]TEXT",
-        help="what tables call a setting, method, cell or metric, or the --method or --encoder before it",
+        help="display name of a setting, method, cell or metric; without NAME=, of the preceding --method or --encoder",
     )
-    add("--caption", metavar="TEXT", help="the whole caption; like a label, it is LaTeX if it has a $ or a backslash")
-    add("--baseline", metavar="NAME", help="the method, encoder or cell from which the others get paired differences")
-    add("--differences", action=BooleanOptionalAction, help="show these differences and their intervals as a column")
-    add("--plus-minus", choices=["range", "std"], help="± is half the seeds' range (default), or a standard deviation")
-    add("--matrix", action=BooleanOptionalAction, help="a column for each value of the second grid, or for each method")
-    add("--wide", action=BooleanOptionalAction, help="let the table take both columns of a paper that has two")
+    add("--caption", metavar="TEXT", help="the table caption; captions and labels with a $ or backslash are LaTeX")
+    add("--baseline", metavar="NAME", help="the method, encoder or cell to compute paired differences against")
+    add("--differences", action=BooleanOptionalAction, help="add a column of differences with confidence intervals")
+    add("--plus-minus", choices=["range", "std"], help="± is half the range (default) or the std across seeds")
+    add("--matrix", action=BooleanOptionalAction, help="show one column per value of the second --grid, or per method")
+    add("--wide", action=BooleanOptionalAction, help="make the table span both columns of a two-column paper")
 
-    add = parser.add_argument_group("resources, which change no run key").add_argument
+    add = parser.add_argument_group("resources (do not affect run keys)").add_argument
     add = partial(add, action=_SetVariable, type=positive_int, default=SUPPRESS, metavar="N")
-    add("--devices", const=SITE_VARIABLES["devices"], help="the GPUs of each run, as %(const)s")
-    add("--num-workers", const=SITE_VARIABLES["threads"], help="the CPU threads for each GPU, as %(const)s")
+    add("--devices", const=SITE_VARIABLES["devices"], help="GPUs per run; same as %(const)s")
+    add("--num-workers", const=SITE_VARIABLES["threads"], help="CPU threads per GPU; same as %(const)s")
 
-    add = parser.add_argument_group("modifiers that search for the best values").add_argument
+    add = parser.add_argument_group("hyperparameter search").add_argument
     add(
         "--over",
         action=_AddSetting,
         metavar="SETTING=RANGE",
-        help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
+        help="search range, such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
     )
-    add("--trials", type=positive_int, metavar="N", help="combinations to try for each method (default: 20)")
-    add("--stop-early", action=BooleanOptionalAction, help="give up trainings that are behind others, by ASHA")
+    add("--trials", type=positive_int, metavar="N", help="number of trials per method (default: 20)")
+    add("--stop-early", action=BooleanOptionalAction, help="stop unpromising trials early with ASHA")
 
 
 def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:
-    """Return the study for parsed arguments; by default, its progress goes to stderr, so that JSON stays valid."""
+    """Create a Study from parsed arguments. Progress goes to stderr by default, so that JSON output stays valid."""
     return Study(**{name: value for name, value in arguments.items() if name != "last_row"}, say=say)
 
 

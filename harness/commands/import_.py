@@ -15,15 +15,15 @@ from harness.study.references import ENCODER_HELP, import_reference
 def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     parser.add_argument("reference", metavar="ENCODER", help=ENCODER_HELP)
-    parser.add_argument("--as", dest="name", required=True, metavar="NAME", help="its name in commands and tables")
-    parser.add_argument("--part", metavar="NAME", help="one of several encoders in a checkpoint, such as student")
-    meaning = "the model of timm to which a file's tensors belong, settings such as num_heads=12, or both with a comma"
+    parser.add_argument("--as", dest="name", required=True, metavar="NAME", help="name to use in commands and tables")
+    parser.add_argument("--part", metavar="NAME", help="which encoder of a checkpoint to import, such as student")
+    meaning = "the timm model that the weights belong to, arguments such as num_heads=12, or both, separated by commas"
     parser.add_argument("--architecture", metavar="NAME", help=meaning)
-    parser.add_argument("--image-size", type=positive_int, metavar="PX", help="default: its own, or else 224")
+    parser.add_argument("--image-size", type=positive_int, metavar="PX", help="default: from the model, or 224")
     for option in ("--mean", "--std"):
-        meaning = "by which it normalises pixels from 0 to 1 (default: its own, or else ImageNet's)"
+        meaning = "input normalisation for pixel values in [0, 1] (default: from the model, or the ImageNet statistics)"
         parser.add_argument(option, type=numbers, metavar="R,G,B", help=meaning)
-    meaning = "it was converted from SimCLR's release: pad as TensorFlow does, and do not normalise pixels"
+    meaning = "for weights converted from the official SimCLR release: use TensorFlow padding and unnormalised inputs"
     parser.add_argument("--simclr", action="store_true", help=meaning)
     parser.set_defaults(command=import_encoder)
 

@@ -1,4 +1,4 @@
-"""`harness list`: say in a line what each method, table, figure, recipe, profile and saved experiment is."""
+"""`harness list`: describe each method, table, figure, recipe, profile and saved experiment in one line."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from harness.reporting.layouts.table_layout import read_table_layout, table_layo
 
 
 def describe_tables() -> dict[str, str]:
-    """Return the question of each table, or the caption of one that has no runs."""
+    """Return the question that each table answers, or its caption if the table has no runs."""
     with_runs = table_ids()
     lines = {}
     for table in table_layout_ids():
@@ -102,7 +102,9 @@ KINDS = {
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("kind", nargs="?", choices=KINDS, help="only this kind; experiments are those that you saved")
+    parser.add_argument(
+        "kind", nargs="?", choices=KINDS, help="what to list; `experiments` lists your saved experiments"
+    )
     parser.set_defaults(command=print_list)
 
 
@@ -120,7 +122,7 @@ def print_list(kind: str | None) -> int:
 
 
 def print_names(descriptions: dict[str, str]) -> None:
-    """Print each name with its description, which is cut only at the edge of a terminal, so that grep finds all."""
+    """Print names and descriptions. Lines are truncated only on a terminal, so that grep sees the full text."""
     if not descriptions:
         print_line("none yet")
         return

@@ -44,14 +44,14 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def sync_all() -> int:
-    """Send MLflow whatever it lacks of this home's experiments; repeating the command does no harm."""
+    """Sync all experiments in the results directory to MLflow. The command is idempotent."""
     site = read_site()
     try:
         sent = sync_home(site)
     except TrackingError as error:
-        raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None
-    if site.runs.keys() and not read_all_indexes(site.home):  # as in the homes of earlier versions
-        print_notice("the home does not know the experiments of its runs; `harness report NAME` sends those of one")
+        raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow is reachable") from None
+    if site.runs.keys() and not read_all_indexes(site.home):  # earlier versions wrote no index
+        print_notice("these runs are not linked to experiments; `harness report NAME` syncs an experiment's runs")
     print_line(f"{pluralize(sent, 'row')} sent to {mask_secrets(site.tracking_uri)}")
     return 0
 
@@ -94,7 +94,7 @@ def _check_port_is_free(port: int) -> None:
 
 
 def _serve(site: Site, port: int, ready: list[str]) -> None:
-    """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
+    """Run MLflow's web interface until Ctrl-C or SIGTERM; print the lines in `ready` once it has started."""
     command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
     command += ["--app-name", "basic-auth"]
     password = secrets.token_hex(16)
@@ -126,12 +126,12 @@ def _serve(site: Site, port: int, ready: list[str]) -> None:
         log.seek(0)
         logged = log.read().decode(errors="replace").splitlines()
         reason = logged[-1] if logged else "no reason given"
-        raise ConfigError(f"MLflow's web interface has ended: {mask_secrets(reason)}")
+        raise ConfigError(f"MLflow's web interface has exited: {mask_secrets(reason)}")
 
 
 @contextmanager
 def _temporary_account(password: str) -> Iterator[dict[str, str]]:
-    """Yield the variables that give MLflow's server a single account, in a folder that only this user can enter."""
+    """Yield environment variables that give the MLflow server a single account, stored in a private directory."""
     with tempfile.TemporaryDirectory(prefix="mlflow-account-") as folder:
         config = Path(folder) / "accounts.ini"
         config.write_text(ACCOUNTS_CONFIG.format(folder=folder), encoding="utf-8")

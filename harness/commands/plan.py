@@ -28,11 +28,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--gpu",
         metavar="NAME",
-        help="estimate costs for a GPU in experiments/machines.yaml, such as h100, or one that runs have used",
+        help="estimate costs for a GPU in experiments/machines.yaml, such as h100, or a GPU used by earlier runs",
     )
     parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
     parser.add_argument("--runs", action="store_true", help="list every run with its state, cost and memory")
-    parser.add_argument("--details", action="store_true", help="list the speeds, and the disk and cores for the images")
+    parser.add_argument("--details", action="store_true", help="list speeds, and the disk space and cores for data")
     parser.add_argument("--yaml", action="store_true", help="print the experiment as a file that you can edit and run")
     parser.set_defaults(command=plan)
 
@@ -41,7 +41,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def plan(
     *, json: bool, yaml: bool, runs: bool, details: bool, gpu: str | None, gpus: int | None, **arguments: Any
 ) -> int:
-    """Print what the missing runs cost, then the cost of each of several tables, and then the details asked for."""
+    """Print the cost of the missing runs, a breakdown by table if there are several, and any requested details."""
     study = make_study(arguments)
     if yaml:
         files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
@@ -74,7 +74,7 @@ def print_cost(estimate: Estimate) -> None:
 
 
 def _print_learning_rates(plan: Plan) -> None:
-    """Print the peak learning rates of the user's experiments, which scale with the batch size unlike `lr`."""
+    """Print the peak learning rates of custom experiments. Unlike `lr`, they scale with the batch size."""
     cells: dict[tuple[str, ...], list[str]] = {}
     for expansion in plan.expansions:
         for replicate in expansion.replicates:
@@ -100,7 +100,7 @@ def _describe_learning_rate(spec: PretrainSpec) -> tuple[str, ...]:
 
 def _print_tables(plan: Plan) -> None:
     hours = f"{plan.speeds.machine.device} hours"
-    table = text_table(["table"], ["cells", "runs", "done", "to run", hours, "hours not counted above", "GB kept"])
+    table = text_table(["table"], ["cells", "runs", "done", "to run", hours, "additional hours", "GB kept"])
     for row in describe_tables(plan):
         table.add_row(
             *(str(row[name]) for name in ("table", "cells", "runs", "done", "to_run")),
@@ -128,7 +128,7 @@ def _print_datasets(plan: Plan) -> None:
     datasets = plan.dataset_footprints()
     if not datasets or not speeds.machine.memory_gb:
         return
-    table = text_table(["images to read"], ["GB", f"cores per {speeds.machine.device}: pretraining", "evaluation"])
+    table = text_table(["dataset"], ["GB", f"cores per {speeds.machine.device}: pretraining", "evaluation"])
     for dataset in datasets:
         cores = [f"{dataset.cores_a_gpu:.1f}", f"{dataset.evaluation_cores_a_gpu:.1f}"]
         table.add_row(dataset.dataset, f"{dataset.disk_bytes / 1e9:.0f}", *cores)
@@ -145,7 +145,7 @@ def _print_runs(plan: Plan) -> None:
     if machine.memory_gb:
         columns.append("fits on")
     table = text_table(["run", "key", "state"], columns)
-    # the title of a run may hold the path of an encoder, which must not push key and state out of the line
+    # a run title can contain a long encoder path, which must not push the key and the state off the line
     table.columns[0].no_wrap = False
     table.columns[0].overflow = "fold"
     for run in plan.runs:
@@ -203,7 +203,7 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
 
 
 def describe_tables(plan: Plan) -> Iterator[dict[str, Any]]:
-    """Yield the numbers of each table; those named `beyond` leave out the runs that an earlier table needs."""
+    """Yield each table's run counts and costs. The `beyond_*` values exclude runs shared with earlier tables."""
     counted: set[str] = set()
     for expansion in plan.expansions:
         runs = [run for run in plan.runs if expansion.table in run.tables]

@@ -43,21 +43,21 @@ def add_arguments(parser: ArgumentParser) -> None:
         nargs="?",
         const="",
         metavar="URL",
-        help="fetch the files from their owners, or this mirror, or Hugging Face",
+        help="download the files from the official source, the mirror at URL, or Hugging Face",
     )
-    files.add_argument("--synthetic", action="store_true", help="generate a small dataset in the same layout instead")
+    files.add_argument("--synthetic", action="store_true", help="generate a small synthetic version of the dataset")
     files.add_argument(
         "--imagefolder",
         type=Path,
         metavar="FOLDER",
-        help="make a dataset of your images in FOLDER or FOLDER/<class>",
+        help="create a dataset from your images in FOLDER or FOLDER/<class>",
     )
-    files.add_argument("--parquet", nargs="+", metavar="FILE", help="make a new dataset from parquet files")
+    files.add_argument("--parquet", nargs="+", metavar="FILE", help="create a dataset from parquet files")
     parser.add_argument(
         "--longest-side", type=positive_int, metavar="N", help="store images with at most N pixels per side"
     )
-    parser.add_argument("--no-labels", action="store_true", help="subfolders and columns of labels are no classes")
-    parser.add_argument("--skip-broken", action="store_true", help="leave out images that cannot be decoded")
+    parser.add_argument("--no-labels", action="store_true", help="do not treat subfolders or label columns as classes")
+    parser.add_argument("--skip-broken", action="store_true", help="skip images that cannot be decoded")
     parser.add_argument("--check", action="store_true", help="verify the prepared dataset, including every image")
     parser.add_argument(
         "--list",
@@ -66,7 +66,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="LIST=FILE",
-        help="add a list of training images, from a file with their names",
+        help="add a subset of the training images, from a file of image names",
     )
     add_submit_arguments(parser, Submission(check_job, uses_gpus=False))
     parser.set_defaults(command=prepare)
@@ -96,7 +96,7 @@ def prepare(targets: Sequence[str], profile: str, download: str | None, **option
 def check_job(
     _gpus: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
 ) -> JobCommand | None:
-    """Check the command, and download its files here, because the nodes of a cluster often have no network."""
+    """Validate the command and download the files now, because compute nodes often have no internet access."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
     from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
@@ -121,7 +121,7 @@ def check_job(
 def _list_datasets(
     targets: Sequence[str], profile: str, download: str | None, options: PrepareOptions
 ) -> Sequence[str | None]:
-    """Return the named datasets and those of the named tables; None stands for a command without a name."""
+    """Return the named datasets and the datasets of the named tables, or [None] if nothing was named."""
     datasets = []
     for target in targets:
         is_experiment = _PAPERS_TARGET.match(target) or is_file_name(target) or target in saved_names()
@@ -139,6 +139,6 @@ def _list_datasets(
     datasets = list(dict.fromkeys(datasets))
     takes_several = not options.lists and (download is not None or options.check)
     if len(datasets) > 1 and not takes_several:
-        problem = f"these are {len(datasets)} datasets ({', '.join(datasets)})"
-        raise ConfigError(problem, "name one of them, or give only --download or --check")
+        problem = f"this command selects {len(datasets)} datasets ({', '.join(datasets)})"
+        raise ConfigError(problem, "name one of them; only --download and --check accept several")
     return datasets if datasets else [None]

@@ -1,4 +1,4 @@
-"""Accept the spellings of other training scripts, such as `pretrain` and `--epochs 5`, by rewriting them to ours."""
+"""Translate the conventions of other training scripts, such as `pretrain` and `--epochs 5`, into our arguments."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import NoReturn
 
 from harness.core.errors import ConfigError
 
-VERB_SYNONYMS = {"train": "run", "pretrain": "run", "compare": "run", "reproduce": "run", "eval": "evaluate"}
+COMMAND_SYNONYMS = {"train": "run", "pretrain": "run", "compare": "run", "reproduce": "run", "eval": "evaluate"}
 _OPTION_SYNONYMS = {
     "--dataset": "--data",
     "--seed": "--first-seed",
@@ -20,12 +20,12 @@ _OPTION_SYNONYMS = {
     "--knn": "--evaluate=knn",
 }
 _ASSIGNMENT = re.compile(r"\+{0,2}([A-Za-z_][\w.-]*)=(.+)")  # Hydra's overrides may start with + or ++
-# in `seed=1`, these names mean an option of the command, and no setting
+# in assignments such as `seed=1`, these names refer to command-line options rather than settings
 _ASSIGNED_OPTIONS = ("seed", "seeds", "data", "method", "profile", "name", "evaluate", "devices", "num_workers")
 # commands and options that we do not have, and what to do instead
 _ADVICE = {
     "rehearse": "it has been renamed; run `harness smoke-test` with the same arguments",
-    "results": "`harness list experiments` names your experiments, and `harness report NAME` prints the results of one",
+    "results": "`harness list experiments` lists your experiments, and `harness report NAME` prints their results",
     "resume": "to resume, repeat the command that started the runs",
     "--resume": "to resume, repeat the same command; to continue from other weights, use --weights FILE",
     "--pretrained": "name the pretrained model itself, as in `harness evaluate timm/resnet50.tv_in1k`",
@@ -34,7 +34,7 @@ _ADVICE = {
 
 
 def refuse_with_advice(word: str) -> None:
-    """Raise ConfigError if a word is a command or option of other programs for which we have another way."""
+    """Raise ConfigError with our alternative if `word` is a known command or option that we do not support."""
     if word in _ADVICE:
         noun = "option" if word.startswith("-") else "command"
         raise ConfigError(f"there is no {noun} {word}", _ADVICE[word])
@@ -94,8 +94,8 @@ def _refuse_second_value(value: str, number: str) -> NoReturn:
 
 
 def _is_own(option: str, own_options: Sequence[str]) -> bool:
-    """Return whether a word is one of a command's options, also if it is abbreviated or has a typing mistake."""
+    """Return whether `option` is one of the command's options, allowing for abbreviations and typos."""
     is_abbreviation = any(own.startswith(option) for own in own_options)
-    # `--count` is no mistake for `--account`, and `--evaluate.lr` is none for `--evaluate`
+    # `--count` is not a typo for `--account`, nor is `--evaluate.lr` a typo for `--evaluate`
     similar = [own for own in own_options if own[:3] == option[:3] and "." not in option]
     return is_abbreviation or bool(difflib.get_close_matches(option, similar, cutoff=0.85))

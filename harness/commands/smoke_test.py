@@ -1,4 +1,4 @@
-"""`harness smoke-test`: a dry run of a few updates for each form of run, which reports problems."""
+"""`harness smoke-test`: run each type of run for a few steps, and report problems."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def smoke_test(**arguments: Any) -> int:
-    """Print the speeds of the short runs, the cost of the full ones, and the problems; return 1 if there are any."""
+    """Print the speeds of the short runs, the cost of the full runs, and the problems; return 1 if there are any."""
     study = make_study(arguments, print_line)
     found = study.smoke_test()
     _print_speeds(found.plan, found.records, found.gpus.memory_gb)
@@ -30,14 +30,14 @@ def smoke_test(**arguments: Any) -> int:
     print_lines(["", "cost of the full runs:"])
     print_cost(study.plan(gpu=devices[0] if devices else None, gpus=found.gpus.count or None))
     print_lines(["", *(f"problem: {problem}" for problem in found.problems)])
-    print_line(f"{pluralize(len(found.problems), 'problem')} in {pluralize(len(found.plan.runs), 'form')} of run")
+    print_line(f"{pluralize(len(found.problems), 'problem')} in {pluralize(len(found.plan.runs), 'short run')}")
     return 1 if found.problems else 0
 
 
 def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | None) -> None:
     """Print the state and speed of each short run, whether it was compiled, and how long it waited for images."""
     held = f"GPU GB (of {memory_gb:.0f})" if memory_gb else "GPU GB"
-    table = text_table(["run", "state", "compiled"], ["devices", held, "s/update", "images/s", "waiting"])
+    table = text_table(["run", "state", "compiled"], ["devices", held, "s/step", "images/s", "data wait"])
     for run in plan.runs:
         table.add_row(run_title(run), *_speed_row(run, records.get(run.key)))
     print_table(table)
@@ -62,6 +62,6 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
 
 def check_job(gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
     estimate = make_study(arguments, print_line).check(**gpus)
-    print_line("a rehearsal executes a few updates of each form of run; cost of the full runs:")
+    print_line("the smoke test tries each type of run for a few steps; cost of the full runs:")
     print_cost(estimate)
     return JobCommand(words, needs_gpus=estimate.needs_gpus)

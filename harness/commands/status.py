@@ -26,7 +26,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 @postpone_home()
 def status(json: bool, **arguments: Any) -> int:
-    """Print the progress of every requested run, whichever process executes it; by default, of the running ones."""
+    """Print the progress of the requested runs, or by default of all active runs, whichever process started them."""
     if not (has_target(arguments) or arguments["cell"] or json):
         print_running(read_site())
         return 0
@@ -52,14 +52,14 @@ def _snapshot_json(snapshot: RunSnapshot) -> dict[str, Any]:
 
 
 def print_running(site: Site) -> None:
-    """Print a row for each run on which a process works, whatever its experiment and profile."""
+    """Print a row for each active run, across all experiments and profiles."""
     keys = site.runs.keys()
     if not keys:
-        print_line(f"nothing has been run in {site.home} yet; `harness run table5b` makes a first table")
+        print_line(f"nothing has been run in {site.home} yet; start with `harness run table5b`")
         return
     running = [key for key in keys if not attempt_seems_over(site.runs.attempt_folder(key))]
     if not running:
-        print_line("no run is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
+        print_line("nothing is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
         return
     names = name_indexed_runs(site)
     table = text_table(["running", "cell and seed", "profile", "key"], ["done", "loss"])

@@ -1,1 +1,1 @@
-"""The application: `Study` plans, rehearses, runs and reports experiments, for the command line and for Python."""
+"""`Study` plans, smoke-tests, runs and reports experiments, for both the command line and the Python API."""

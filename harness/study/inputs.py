@@ -1,7 +1,7 @@
-"""Replace the encoders and folders of images that an experiment names by imports and prepared datasets.
+"""Import the encoders and prepare the image folders that an experiment refers to.
 
-Run keys depend on their content, so even a plan has to read them. A later change of a file reaches no experiment, so
-`warn_of_changed_inputs` tells of it.
+Run keys depend on the content of these inputs, so even planning has to read them. Later changes to the original files
+do not affect the experiment, and `warn_of_changed_inputs` reports them.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ from harness.study.references import (
 if TYPE_CHECKING:
     from harness.data.storage.prepared_dataset import Dataset
 
-# For views of 224 pixels, images are stored about as large as those of ImageNet. Decoding a photograph of a camera
-# for every view would keep the GPU waiting.
+# For 224-pixel views, images are stored at about ImageNet's resolution. Decoding a full-resolution photo for every
+# view would keep the GPU waiting.
 STORED_SIDE = 500
 IMAGE_KEYS = ("data", "evaluate_on")
 
@@ -61,9 +61,9 @@ class Importer:
     """Imports the inputs of experiments.
 
     Attributes:
-        executes: whether the Python file of an encoder is executed. If not, it stands for its last import.
-        executes_in_recipes: the same for an encoder that a recipe names; the recipe may be a stranger's.
-        has_skipped_code: whether there was such a file, which was not executed.
+        executes: whether to run an encoder's Python file. If False, the file's last import is used.
+        executes_in_recipes: the same for encoders named in a recipe, which may come from an untrusted source.
+        has_skipped_code: whether an encoder's Python file was skipped for this reason.
 
     """
 
@@ -74,7 +74,7 @@ class Importer:
     has_skipped_code: bool = False
 
     def import_inputs(self, data: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the keys of an experiment with the names of imports and datasets in place of files and folders."""
+        """Return the experiment's config with paths replaced by the names of imported encoders and datasets."""
         if "encoders" in data:
             encoders = [expand_snapshots(reference, self.profile) for reference in data["encoders"]]
             data = {**data, "encoders": list(chain.from_iterable(encoders))}
@@ -82,10 +82,10 @@ class Importer:
         return resolved | self._prepare_images(data)
 
     def import_from_recipes(self, experiment: Experiment) -> Experiment:
-        """Return an experiment that knows the imports for the encoders that the user's recipes name."""
+        """Import the encoders named in custom recipes, and return the experiment with `imports` filled in."""
         imports = {}
         for document in read_recipe_documents(experiment):
-            if is_saved_copy(document.path):  # a copy has the names of imports
+            if is_saved_copy(document.path):  # saved copies already refer to imported encoders
                 continue
             words = list_encoders(document)
             located = {setting: locate_input(document, setting, word) for setting, word in words.items()}
@@ -95,7 +95,7 @@ class Importer:
 
     def _import_encoders(self, data: Mapping[str, Any], executes: bool) -> dict[str, Any]:
         names = {}
-        for reference in sorted(data.get("encoders", ()), key=has_form_of_hub_name):  # mistakes before any download
+        for reference in sorted(data.get("encoders", ()), key=has_form_of_hub_name):  # report errors before downloads
             names[reference] = self._import_encoder(reference, executes)
         has_weights = any(WEIGHTS in data.get(section, ()) for section in ("set", "grid", "paired"))
 
@@ -104,7 +104,7 @@ class Importer:
                 return reference
             if key == ENCODER and not _needs_import(reference):
                 if reference.startswith(TIMM_PREFIX) and "." in reference and not has_weights:
-                    remedy = f"{WEIGHTS}={reference} continues from its own"
+                    remedy = f"set {WEIGHTS}={reference} to start from the pretrained weights"
                     print_notice(f"{ENCODER}={reference} starts with random weights; {remedy}")
                 return reference
             if reference not in names:
@@ -125,7 +125,7 @@ class Importer:
         return resolve_encoder(reference, self.profile).name
 
     def _prepare_images(self, data: Mapping[str, Any]) -> dict[str, str]:
-        """Return the datasets for the keys `data` and `evaluate_on`, as far as these are given."""
+        """Return the datasets for the keys `data` and `evaluate_on`, if given."""
         sources = {key: data[key] for key in IMAGE_KEYS if data.get(key)}
         for key, source in sources.items():
             check_images_word(source, Path(), f"--{key.replace('_', '-')}")
@@ -155,7 +155,7 @@ def _is_path(source: str) -> bool:
 
 
 def _name_rows(data: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
-    """Return the labels and the baseline of an experiment, with the ids of rows in place of files and models."""
+    """Return an experiment's labels and baseline, with file and model names replaced by row ids."""
     imports = {Path(reference).name: name for reference, name in names.items()} | dict(names)
     named: dict[str, Any] = {}
     if labels := data.get("labels"):
@@ -187,17 +187,17 @@ class PreparedImages(NamedTuple):
 
 
 def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
-    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining."""
+    """Prepare the pretraining and evaluation data. If they are the same, pretraining excludes the test images."""
     for source in filter(None, (images, labelled)):
         is_dataset = find_dataset(source.removeprefix(DATASET_PREFIX), directory)
         if not (is_dataset or os.path.isdir(source) or source.endswith(".parquet")):
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
-            raise DataError(f"there is no folder and no dataset {source}", remedy)
+            raise DataError(f"{source} is neither a folder nor a dataset", remedy)
     tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None
     if tested and not tested.classes:
         raise DataError(
             f"{labelled}: these images have no labels to evaluate on",
-            "put them in a folder for each class, name others with --evaluate-on, or evaluate nothing",
+            "use one subfolder per class, give labelled images with --evaluate-on, or use --evaluate none",
         )
     if tested is None:
         return PreparedImages(_open_images(images, directory, say, no_labels=True).manifest.dataset, None)
@@ -205,13 +205,13 @@ def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Sa
         return PreparedImages(tested.manifest.dataset, tested.manifest.dataset)
     trained = _open_images(images, directory, say, no_labels=True)
     if seen := tested.count_test_images_in(trained, "train+valid"):
-        problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
-        print_notice(f"{problem}; name the same folder twice to leave them out")
+        problem = f"{seen} test images of {labelled} are also in {images}, so pretraining sees them without labels"
+        print_notice(f"{problem}; use the same folder for pretraining and evaluation to exclude them")
     return PreparedImages(trained.manifest.dataset, tested.manifest.dataset)
 
 
 def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dataset:
-    """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
+    """Prepare and open a dataset, given a folder, a glob pattern of parquet files, or a dataset name."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
     from harness.data.preparation.custom import hash_listing  # noqa: PLC0415
     from harness.data.storage.prepared_dataset import open_dataset  # noqa: PLC0415  # imports numpy
@@ -236,7 +236,7 @@ def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dat
 
 
 def _name_dataset(source: str) -> str:
-    """Return a name for the images of a folder or a pattern that no public dataset has."""
+    """Derive a dataset name from a folder or glob pattern, avoiding the names of public datasets."""
     path = Path(os.path.abspath(source))
     stem = path.name.removesuffix(".parquet") if os.path.exists(source) else path.parent.name
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
@@ -247,7 +247,7 @@ def _name_dataset(source: str) -> str:
 
 
 def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container[str]) -> None:
-    """Name the files, encoders and images that have changed since experiments were saved here; nothing is executed."""
+    """Warn about files, encoders and images that changed after the experiments were saved. Runs no custom code."""
     imports = experiment_file_names("imported")
 
     def check_input(key: str, reference: str) -> str:
@@ -272,5 +272,5 @@ def _warn_if_images_changed(dataset: str) -> None:
         return
     from harness.data.preparation.custom import hash_listing  # noqa: PLC0415  # imports numpy
 
-    if hash_listing(path) not in (listing, ""):  # an experiment does not need its originals
-        print_notice(f"{path} has changed since it was copied to {dataset}; to use the change, name the images again")
+    if hash_listing(path) not in (listing, ""):  # the original images may have been deleted
+        print_notice(f"{path} has changed since it was copied to {dataset}; pass this path again to use the changes")

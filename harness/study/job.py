@@ -1,6 +1,6 @@
-"""Give a queued job a copy of what was submitted, so that it runs the same whenever it starts or is requeued.
+"""Save a copy of a job's configuration, so that later edits do not affect a queued or requeued job.
 
-The folder of a job has its request, copies of the files that this names, and copies of experiments/ and tables/.
+The job folder contains the request, the files that the request refers to, and copies of experiments/ and tables/.
 """
 
 from __future__ import annotations
@@ -58,11 +58,11 @@ def write_job(selection: Selection, home: Path) -> Path:
 
 @contextmanager
 def open_job(folder: Path) -> Iterator[Job]:
-    """Yield the job in a folder; until the `with` block ends, its recipes, profiles and tables are used."""
+    """Load the job in `folder`, and use the job's recipes, profiles and tables inside the `with` block."""
     try:
         job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
     except (FileNotFoundError, NotADirectoryError, ValueError) as error:
-        raise ConfigError(f"--job: {folder} holds no job ({error})", "submit the command again") from None
+        raise ConfigError(f"--job: {folder} is not a job folder ({error})", "submit the command again") from None
     with use_definitions(folder):
         experiments = tuple(map(with_full_names, job.request.experiments))  # version 0.4 may have submitted it
         if job.config_version == 1:

@@ -1,7 +1,7 @@
-"""Find the run or the encoder that a user names, and import an encoder if HARNESS_HOME lacks it.
+"""Resolve references to runs and encoders, and import encoders that are not yet in HARNESS_HOME.
 
-An address is the beginning of a run key, or a cell such as `table5b:byol:1`. An encoder reference is an address, the
-name of an import, a model on the hub, or a file. An address followed by `@10` names the snapshot after 10 epochs.
+An address is a run key prefix, or a cell such as `table5b:byol:1`. An encoder reference is an address, the name of an
+imported encoder, a Hugging Face model, or a file. An address followed by `@10` names the snapshot after 10 epochs.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from harness.models.encoder import Encoder
 
 ENCODER_HELP = (
-    "a model on the hub such as timm/resnet50.tv_in1k, a folder of timm or transformers, a checkpoint, a .py file, a "
+    "a Hugging Face model such as timm/resnet50.tv_in1k, a timm or transformers folder, a checkpoint, a .py file, a "
     "cell such as table5b:byol, a sweep, a snapshot such as table5b:byol@100, or a name from `harness import --as`"
 )
 _RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
@@ -121,23 +121,23 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
 
 
 def find_best_cell(expansion: ExpandedTable, among: str, results: Results) -> str:
-    """Return the cell with the best validation score, `among` those of a row, or of all if that is `best`."""
+    """Return the cell with the best validation score in the row `among`, or in all rows if `among` is `best`."""
     winners = find_winners(expansion, read_scores(expansion, results))
     if among not in winners:
         problem = f"{expansion.name}:{among} is not known until all its cells have a score on the validation split"
-        raise ConfigError(problem, f"`harness run {expansion.name} --profile {expansion.profile}` executes them")
+        raise ConfigError(problem, f"`harness run {expansion.name} --profile {expansion.profile}` runs them")
     return winners[among]
 
 
 def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
-    """Return the full key of a run, given the beginning of the key or a table cell such as `table5b:byol`.
+    """Return the full key of a run, given a key prefix or a table cell such as `table5b:byol`.
 
     If the user named a cell, return the key of the encoder that the cell evaluates. If the user named a cell without a
     seed, use the first seed.
     """
     if ":" in address:
         return resolve_cell(address, profile).replicates[0].encoder_key
-    matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # it is no mapping
+    matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # not a mapping
     if address in matches:
         return address
     if len(matches) == 1:
@@ -154,7 +154,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
 
 
 def suggest_missing_run(address: str, profile: str) -> str:
-    """Say which command executes the run of a cell, or shows the progress of a run that was named by its key."""
+    """Suggest the command that runs a cell or, for a run key, the command that shows the run's progress."""
     if ":" not in address:
         return "`harness status` shows its progress"
     table, cell, *seed = address.split(":")
@@ -164,33 +164,33 @@ def suggest_missing_run(address: str, profile: str) -> str:
         count = int(seed[0]) + 1 - first_seed
         if count > 0:
             seeds = f" --seeds {count}"
-    return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` executes its runs"
+    return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` runs this cell"
 
 
 def is_run_outdated(key: str, runs: RunsFolder) -> bool:
-    """Return whether a run has finished, and something that it was made from has changed since."""
+    """Return whether the inputs of a finished run have changed since it ran."""
     record = runs.read(key)
     return record is not None and InputCheck(runs.read, runs.datasets).is_outdated(record)
 
 
 def warn_if_outdated(key: str, runs: RunsFolder) -> None:
-    """Tell a user who takes the weights or curves of a run that tables leave this run out."""
+    """Warn if the user loads the weights or curves of an outdated run, which the tables exclude."""
     if is_run_outdated(key, runs):
-        print_notice(f"{key} is outdated, because what it was made from has changed; `harness run` executes it again")
+        print_notice(f"{key} is outdated because its inputs have changed; `harness run` repeats it")
 
 
 class NotImportedError(ConfigError):
-    """Raised if an encoder is unknown because its Python file may not be executed."""
+    """Raised if importing an encoder requires running its Python file, which the command is not allowed to do."""
 
 
 class NamedEncoder(NamedTuple):
     """An imported encoder.
 
     Attributes:
-        name: the name of its description, by which a cell refers to it; it can be part of a cell's id.
-        key: the key of the run that holds its weights.
-        image_size: the side in pixels of the images that it was made for.
-        title: what tables call it.
+        name: the name of the encoder's description file. Cells refer to it by this name, also in their ids.
+        key: the key of the run that holds the weights.
+        image_size: the native input size, in pixels.
+        title: the display name in tables.
 
     """
 
@@ -201,9 +201,9 @@ class NamedEncoder(NamedTuple):
 
 
 def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
-    """Return the encoder that a reference names, after importing it if necessary; `profile` is that of a cell.
+    """Resolve an encoder reference, importing the encoder if necessary. Cells are looked up in `profile`.
 
-    A cache in HARNESS_HOME says which encoder a model of the hub, or files with a certain content, have given.
+    Imports are cached in HARNESS_HOME by Hugging Face model name or by file content.
     """
     check_encoder_word(reference, Path(), "ENCODER")
     if _names_import(reference):
@@ -214,7 +214,7 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
         name = _read_cached_name(cache_file)
         if not name:
             name = import_reference(reference, None, profile, NO_OPTIONS, print_notice)
-            # a training may have written to the file meanwhile
+            # a training run may have overwritten the file during the import
             if cache_file is not None and cache_file == _find_cache_file(reference, profile):
                 write_user_file(cache_file, name.encode(), "set HARNESS_HOME to a writable folder")
     described = read_description(name)
@@ -222,11 +222,11 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
 
 
 def recall_python_encoder(reference: str) -> str:
-    """Return the name of the last import of a Python file with its present content, without executing it."""
+    """Return the name under which the current version of a Python file was last imported, without running it."""
     name = _read_cached_name(_python_cache_file(Path(reference)))
     if not name:
-        problem = f"{reference} has not been imported as it is now, and this command executes no code"
-        raise NotImportedError(problem, "if you trust the file, `harness run` executes it")
+        problem = f"the current version of {reference} has not been imported, and this command does not run custom code"
+        raise NotImportedError(problem, "if you trust the file, use `harness run`")
     return name
 
 
@@ -235,12 +235,12 @@ def has_form_of_hub_name(reference: str) -> bool:
 
 
 def names_run(reference: str) -> bool:
-    """Return whether a reference has the form of a cell, a sweep or a run key, and is no file and no import."""
+    """Return whether a reference looks like a cell, sweep or run key, and is not a file or an imported encoder."""
     return not _names_import(reference) and not os.path.exists(reference) and _has_form_of_run(reference)
 
 
 def _names_import(reference: str) -> bool:
-    """Return whether a reference names an import; a name that the user has not chosen hides no file and no run."""
+    """Return whether a reference names an imported encoder. Generated names never shadow a file or a run."""
     if reference.removeprefix(IMPORT_PREFIX) not in experiment_file_names("imported") or os.path.exists(reference):
         return False
     return not _has_form_of_run(reference) or (folder_for_kind("imported") / f"{reference}.yaml").exists()
@@ -254,7 +254,7 @@ def _has_form_of_run(reference: str) -> bool:
 
 
 def find_named_run(reference: str, profile: str) -> str:
-    """Return the key of the run that a cell, a sweep of one cell, or the beginning of a key names."""
+    """Return the run key for a cell, a sweep with one cell, or a key prefix."""
     if reference in saved_names():
         reference = _address_only_cell(reference, profile)
     return resolve_run_key(reference, profile, read_site().runs)
@@ -266,7 +266,7 @@ def _address_only_cell(sweep: str, profile: str) -> str:
     if others:
         raise ConfigError(
             f"the sweep {sweep} has {1 + len(others)} cells",
-            f"name {sweep}:{BEST_CELL}, or one such as {sweep}:{first}",
+            f"name {sweep}:{BEST_CELL}, or a cell such as {sweep}:{first}",
         )
     return f"{sweep}:{first}"
 
@@ -279,12 +279,12 @@ def find_snapshot(reference: str, profile: str) -> Snapshot | None:
     address, epoch = named.groups()
     snapshots = _list_run_snapshots(address, profile)
     if epoch == ALL_SNAPSHOTS or int(epoch) not in snapshots:
-        raise ConfigError(f"{reference}: name one epoch", f"{address} has the epochs {join_words(snapshots)}")
+        raise ConfigError(f"{reference}: name one epoch", f"{address} has snapshots at epochs {join_words(snapshots)}")
     return snapshots[int(epoch)]
 
 
 def expand_snapshots(reference: str, profile: str) -> list[str]:
-    """Return a reference for each snapshot that `RUN@all` stands for; any other reference stands for itself."""
+    """Expand `RUN@all` into one reference per snapshot; leave any other reference unchanged."""
     named = _SNAPSHOT.fullmatch(reference)
     if not (named and named[2] == ALL_SNAPSHOTS and names_run(reference)):
         return [reference]
@@ -296,31 +296,31 @@ def _list_run_snapshots(address: str, profile: str) -> dict[int, Snapshot]:
     runs = read_site().runs
     key = find_named_run(address, profile)
     if not shared_path_exists(runs.run_folder(key) / "spec.json"):
-        raise ConfigError(f"{address} has not been trained at the profile {profile}", "run it with --snapshot-every N")
+        raise ConfigError(f"{address} was not trained with the {profile} profile", "run it with --snapshot-every N")
     key = find_encoder_key(read_spec(runs, key)) or key
     spec = read_spec(runs, key, EncoderSpec)
     if not isinstance(spec, PretrainSpec):
-        raise ConfigError(f"{address} has no snapshots, because it is no pretraining run", "leave out the @")
+        raise ConfigError(f"{address} has no snapshots, because it is not a pretraining run", "leave out the @")
     attempt = runs.attempt_folder(key)
     record = runs.read(key)
     files = {epoch: snapshot_file(attempt, epoch) for epoch in list_snapshots(attempt)}
     if not files and record is not None and record.state in FINISHED_STATES:
         raise ConfigError(f"{address} has finished without snapshots", suggest_training_again(key))
     if not files:
-        raise ConfigError(f"{address} has no snapshots yet", "a run keeps them only with --snapshot-every N")
+        raise ConfigError(f"{address} has no snapshots yet", "snapshots are only saved with --snapshot-every N")
     if shared_path_exists(attempt / ENCODER_FILE):
         files[spec.schedule.epochs] = attempt / ENCODER_FILE
     return {epoch: Snapshot(key, epoch, file) for epoch, file in files.items()}
 
 
 def import_reference(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
-    """Import what a reference names now, and return the name of its description; without `name`, the home has it."""
+    """Import an encoder and return its name. Without `name`, its description is stored in the results directory."""
     path = with_its_folder(Path(reference))
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)
     if path_exists(path):
         imported = _import_path(path, name, options, say, reference)
-        if path.suffix == ".py":  # commands that execute nothing find it in the cache
+        if path.suffix == ".py":  # cache it for commands that do not run custom code
             cache_file = _python_cache_file(path)
             write_user_file(cache_file, imported.encode(), "set HARNESS_HOME to a writable folder")
         return imported
@@ -340,7 +340,7 @@ def _import_path(path: Path, name: str | None, options: ImportOptions, say: Say,
 
 
 def _import_run(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
-    """Import a copy of the encoder of one of our runs, which stays as it is if that run is retired or repeated."""
+    """Import a copy of a run's encoder. The copy is unaffected if the run is later retired or repeated."""
     from harness.execution import importing  # noqa: PLC0415  # imports torch
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
 
@@ -373,12 +373,12 @@ def _find_run_encoder(reference: str, profile: str) -> str:
         if is_untrained or shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             return key
     raise ConfigError(
-        f"{reference} has no encoder yet at the profile {profile}", "`harness status` shows what is missing"
+        f"{reference} has no encoder yet with the {profile} profile", "`harness status` shows what is missing"
     )
 
 
 def _find_cache_file(reference: str, profile: str) -> Path | None:
-    """Return the file that caches which import a reference's present content has given; None if none can tell."""
+    """Return the import cache file for a reference's current content, or None if it cannot be cached."""
     if snapshot := find_snapshot(reference, profile):
         warn_if_outdated(snapshot.key, read_site().runs)
         return _cache_file(reference, f"{snapshot.key} {files_sha256([snapshot.file])}")
@@ -407,7 +407,7 @@ def _cache_file(reference: str, content: str) -> Path:
 
 
 def _read_cached_name(cache_file: Path | None) -> str:
-    """Return the name of the import in a file of the cache; empty if there is no file, or the import is gone."""
+    """Return the encoder name in a cache file, or "" if the file or the imported encoder no longer exists."""
     if cache_file is None or not cache_file.is_file():
         return ""
     name = cache_file.read_text(encoding="utf-8")
@@ -420,7 +420,7 @@ def _python_cache_file(path: Path) -> Path:
 
 
 def _content_sha256(path: Path, reference: str) -> str | None:
-    """Return the hash that an import gives its source; None if the path is neither a file nor a model's folder."""
+    """Return the hash of an import's source, or None if the path is neither a file nor a model folder."""
     if is_model_folder(path):
         return files_sha256(list_model_files(path, reference))
     return files_sha256([path]) if path.is_file() else None
@@ -434,24 +434,25 @@ def _is_stored(spec: ImportedEncoderSpec) -> bool:
 
 
 def warn_if_source_changed(name: str) -> None:
-    """Tell the user if the file from which a name was imported holds something else now."""
+    """Warn if the file that an encoder was imported from has changed."""
     described = read_description(name)
     source = described.source
     reference = str(source.get("word", ""))
     with suppress(UserError):  # the encoder does not need its source any more
         path = with_its_folder(Path(str(source.get("path", reference))))
-        if path.suffix == ".py":  # its file in the cache also depends on the modules that it imports
+        if path.suffix == ".py":  # the cache key also covers the modules that the file imports
             present = _read_cached_name(_python_cache_file(path))
             has_changed = not present or read_description(present).spec != described.spec
         else:
             has_changed = bool(reference) and _content_sha256(path, reference) not in (None, source.get("sha256"))
         if has_changed:
             problem = f"{display_path(path)} has changed since it was imported"
-            print_notice(f"{problem}; {IMPORT_PREFIX}{name} means the old weights, {display_path(path)} the new")
+            remedy = f"use {IMPORT_PREFIX}{name} for the old weights or {display_path(path)} for the new weights"
+            print_notice(f"{problem}; {remedy}")
 
 
 def _unknown_reference(reference: str) -> ConfigError:
-    """Return the error for a reference that names nothing, with the nearest references that do."""
+    """Return the error for an unknown reference, with suggestions of similar names."""
     folder = Path(reference).parent
     known = [read_description(name).title for name in experiment_file_names("imported")] + saved_names()
     with suppress(OSError):
@@ -463,11 +464,11 @@ def _unknown_reference(reference: str) -> ConfigError:
     remedy = f"did you mean {', '.join(near)}?" if near else f"name {ENCODER_HELP}"
     if reference in ENCODER_NAMES:
         remedy += f" To pretrain this architecture, use --backbone {reference}"
-    return ConfigError(f"ENCODER: there is no file and no encoder '{reference}'", remedy)
+    return ConfigError(f"ENCODER: there is no file or encoder named '{reference}'", remedy)
 
 
 def load_named_encoder(reference: str, profile: str) -> Encoder:
-    """Return the network that a reference names; an encoder that is no run of this home is imported first."""
+    """Load the encoder that a reference names, importing it first if it is not in the results directory."""
     from harness.execution.encoders import load_plain_encoder  # noqa: PLC0415  # imports torch
 
     runs = read_site().runs
@@ -488,11 +489,11 @@ def load_named_encoder(reference: str, profile: str) -> Encoder:
 
 
 def load_named_method(reference: str, profile: str) -> Method:
-    """Return the trained method of the pretraining that a cell, a sweep of one cell, or a key names."""
+    """Load the trained method of a pretraining run, given a cell, a sweep with one cell, or a run key."""
     from harness.execution.encoders import load_plain_method  # noqa: PLC0415  # imports torch
 
     if not names_run(reference):
-        raise ConfigError(f"{reference} is no cell and no run key", "`harness.load_encoder` loads other encoders")
+        raise ConfigError(f"{reference} is not a cell or a run key", "`harness.load_encoder` loads other encoders")
     if _SNAPSHOT.fullmatch(reference):
         raise ConfigError(f"{reference} is a snapshot, which has only the encoder", "`harness.load_encoder` loads it")
     runs = read_site().runs
@@ -500,7 +501,7 @@ def load_named_method(reference: str, profile: str) -> Method:
     if shared_path_exists(runs.run_folder(key) / "spec.json"):
         key = find_encoder_key(read_spec(runs, key)) or key
         if not isinstance(read_spec(runs, key), PretrainSpec):
-            raise ConfigError(f"{reference} has no pretraining here", "`harness.load_encoder` loads its encoder")
+            raise ConfigError(f"{reference} was not pretrained here", "`harness.load_encoder` loads its encoder")
     record = runs.read(key)
     if record is not None and record.state == "diverged":
         raise ConfigError(f"{reference} has no trained method, because its pretraining diverged")
@@ -508,8 +509,8 @@ def load_named_method(reference: str, profile: str) -> Method:
         raise ConfigError(f"{reference} has no trained method yet", suggest_missing_run(reference, profile))
     if not shared_path_exists(runs.attempt_folder(key) / STATE_FILE):
         raise ConfigError(
-            f"{reference} has only its encoder, because its last state was cleaned or an earlier version trained it",
-            f"after `harness clean --retire {key} --reason 'no state'`, the next sweep trains it again",
+            f"{reference} has only its encoder: the final training state was deleted, or not saved by an older version",
+            f"to train it again, run `harness clean --retire {key} --reason 'no state'` and repeat the sweep",
         )
     warn_if_outdated(key, runs)
     return load_plain_method(runs, key)

@@ -1,4 +1,4 @@
-"""Execute the missing runs of a study, with Ray or in this process, and keep its tables up to date meanwhile."""
+"""Launch a study's missing runs, with Ray or in this process, and update its tables as results arrive."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
     for expansion in requested:
         expensive = {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}
         if expensive:
-            problem = f"no GPU here, so {len(expensive)} cells that train the whole encoder are left out"
+            problem = f"no GPU found, so {len(expensive)} cells that train the whole encoder are skipped"
             say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
         affordable.append(expansion.with_cells(set(expansion.cells) - expensive))
     if affordable == requested:
@@ -68,25 +68,25 @@ def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
 
 
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
-    """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
+    """Prepare the datasets and launch the missing runs; return a message for each run that has not finished."""
     profile = selection.profile
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
-        say(f"to be repeated, because their networks were deleted after another choice: {titles}")
+        say(f"repeating runs whose weights were deleted when another candidate was selected: {titles}")
         plan = plan_runs(plan.expansions, profile, site)
     warn_of_outdated_runs(plan.runs)
     ready = ensure_datasets(plan, site, say)
     runnable = {run.key for run in ready.runs}
-    problems = [f"{run_title(run)} waits for its data" for run in plan.missing if run.key not in runnable]
+    problems = [f"{run_title(run)} is missing its dataset" for run in plan.missing if run.key not in runnable]
     problems += [f"{run_title(run)} has an unreadable record" for run in plan.runs if run.status == "unreadable"]
     if not ready.missing:
-        left = f"{len(plan.missing)} wait for data" if plan.missing else "nothing is left to run"
+        left = f"{len(plan.missing)} cannot start without data" if plan.missing else "nothing is left to run"
         say(f"{count_finished(plan.runs)} of {len(plan.runs)} runs are finished; {left}")
         return problems
 
     with nullcontext() if debug else refuse_breakpoints():
         check_custom_transforms(ready, site)
-    warn_of_changed_code(plan.runs)  # before new seeds are paid for
+    warn_of_changed_code(plan.runs)  # before spending compute on new seeds
     local = _find_other_machine(plan, site)
     announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
     advise_on_toy_data(plan.expansions, say)
@@ -97,7 +97,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     outcome = execute(ready, site, say, rewrite)
     done = [run for run in ready.missing if outcome.statuses.get(run.key) == "done"]
     for run in wait_for_records(done, site):
-        problems.append(f"{run_title(run)} has finished, but this host does not see its record; repeat the command")
+        problems.append(f"{run_title(run)} has finished, but its record is not visible here yet; repeat the command")
         print_notice(problems[-1])
     records = _read_records(ready, site)
     failures = describe_failures(ready, outcome, records, site)
@@ -125,7 +125,7 @@ def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], 
 
 
 def _find_tables_with_a_seed(plan: Plan) -> set[str]:
-    """Return the tables in which every cell has a seed that needs no more runs."""
+    """Return the tables in which every cell has at least one finished seed."""
     missing = {run.key for run in plan.missing}
     tables = set()
     for expansion in plan.expansions:
@@ -136,7 +136,7 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
 
 
 def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set[str]) -> None:
-    """Write the tables from the records so far, and say once of each when its first seed becomes complete."""
+    """Write the tables from the results so far, and announce when a table's first seed is complete."""
     tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
     folders = find_folders(selection, selection.profile)
     for name in selection.tables:
@@ -151,11 +151,11 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set
             if len(selection.tables) == 1:
                 for line in render_markdown(table).split("\n"):
                     say(line)
-            say(f"a first seed is complete; the others update {display_path(folders[name] / table.layout.name)}.md")
+            say(f"first seed complete; later seeds will update {display_path(folders[name] / table.layout.name)}.md")
 
 
 def wait_for_records(finished: list[PlannedRun], site: Site) -> list[PlannedRun]:
-    """Wait until this host sees the ends of runs, for storage that caches even lists; return those that stay hidden."""
+    """Wait until finished runs are visible despite file system caching; return the runs that are still hidden."""
 
     def is_hidden(run: PlannedRun) -> bool:
         try:
@@ -175,7 +175,7 @@ def wait_for_records(finished: list[PlannedRun], site: Site) -> list[PlannedRun]
 
 
 def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
-    """Return the records of the runs that were just executed, by run key; warn once if some records cannot be read."""
+    """Return the records of the runs that were just launched, by run key; warn once if some records cannot be read."""
     records = {}
     errors = []
     for run in plan.missing:
@@ -201,7 +201,7 @@ def _has_failed(run: PlannedRun, site: Site) -> bool:
 
 
 def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record], site: Site) -> list[str]:
-    """Return why each run has failed, with the path of its log, and which runs were skipped for that."""
+    """Return the error and log path of each failed run, and list the runs that were skipped as a result."""
     failed = []
     skipped = []
     for run in plan.missing:
@@ -218,7 +218,7 @@ def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record
 
 
 def describe_run_notes(plan: Plan, records: Mapping[str, Record]) -> list[str]:
-    """Return what the records of the executed runs have noted, such as a slow loader."""
+    """Return the notes that the runs recorded, such as a warning about a slow data loader."""
     notes = []
     for run in plan.missing:
         if run.key in records:
@@ -227,16 +227,16 @@ def describe_run_notes(plan: Plan, records: Mapping[str, Record]) -> list[str]:
 
 
 def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
-    # the networks of a profile for CPUs are so small that the speed of a GPU would say nothing about their time
+    # CPU profiles use networks so small that a GPU's peak speed would not predict their running time
     return find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
 
 
 def check_custom_methods(plan: Plan, site: Site, say: Say, widths: Mapping[str, int]) -> None:
     """Raise ConfigError if a method that still has to be trained fails the method check, before Ray starts.
 
-    Only the first pretraining of each file is checked here, because a grid may have hundreds. The workers check
-    the others, and also a method whose packages are installed only on the cluster. `widths` has the number of workers
-    of runs by their keys, as far as it is known.
+    Only the first pretraining run of each method file is checked here, because a grid may have hundreds. The workers
+    check the other runs, and any method whose packages are installed only on the cluster. `widths` maps run keys to
+    the number of workers, where known.
     """
     first: dict[str, PretrainSpec] = {}
     waiting = set()
@@ -254,7 +254,7 @@ def check_custom_methods(plan: Plan, site: Site, say: Say, widths: Mapping[str, 
             from harness.execution import method_check  # noqa: PLC0415  # imports torch
 
             file = Path(display_path(CODE_PATHS[sha256]))
-            announce = partial(say, f"checking {file.name} with a few updates on noise")
+            announce = partial(say, f"checking {file.name} with a few training steps on random data")
             method_check.check_at_first_use(spec, file, site.runs, say, announce)
             if sha256 in sharing:
                 method_check.check_shared_batch(spec, file, site.runs, say)
@@ -280,7 +280,7 @@ def check_custom_transforms(plan: Plan, site: Site) -> None:
 
 
 def _shares_batch(spec: PretrainSpec, workers: int) -> bool:
-    """Return whether there are more workers than batches with statistics of their own, so that they split these."""
+    """Return whether there are more workers than batch norm groups, so that a group spans several workers."""
     return workers > spec.schedule.batch_size // spec.schedule.bn_batch_size
 
 
@@ -293,15 +293,15 @@ def _has_packages(sha256: str) -> bool:
 
 
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
-    """Say what it costs to repeat the runs whose code has changed; retire them if confirmed, and return their keys."""
+    """Print the cost of repeating runs whose code has changed; if confirmed, retire them and return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
     again = [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]
     if not again:
         return set()
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
-    say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")
+    say(f"runs to repeat: {name_runs(again)} (about {hours}); their evaluations in other tables are retired too")
     if not confirm():
-        raise ConfigError("nothing was retired or repeated", "--yes does it without asking")
+        raise ConfigError("nothing was retired or repeated", "use --yes to skip the confirmation")
     retire_runs(site.runs, changed, "its code has changed since then")  # with their evaluations
     say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")
     return changed

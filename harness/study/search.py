@@ -22,12 +22,12 @@ from harness.tracking.results import Results
 
 
 def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results) -> Experiment:
-    """Return the experiment that tests each method's winner, all with the same seeds, which the search has not used."""
+    """Return the experiment that reruns each method's best trial on a common set of new seeds."""
     search = experiment.search
     assert search is not None, "the caller has a search"
     winners = _choose_winners(trials, results)
     combinations = {row: dict(trials.declared[cell].combination) for row, cell in winners.items()}
-    # the other labels name columns and rows that only the table of the trials has
+    # any other labels refer to columns and rows that exist only in the table of trials
     labelled = {*experiment.varied, *experiment.set, *map(short_name, experiment.evaluations)}
     labelled.update(cell.row for cell in trials.declared.values())
     for combination in combinations.values():
@@ -49,7 +49,7 @@ def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results
 
 
 def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
-    """Return the best cell of each searched row; a trial without a finite score loses."""
+    """Return the best cell of each searched row; a trial without a finite score ranks last."""
     scores = read_scores(trials, results)
     found = find_winners(trials, dict.fromkeys(trials.cells, -math.inf) | scores)
     winners = {}
@@ -62,7 +62,7 @@ def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
 
 
 def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
-    """Return how many different trials each method has had, from which ranges, and how the winners were chosen."""
+    """Describe the number of distinct trials per method, the search ranges, and how the best trials were selected."""
     keys: dict[str, dict[str, str]] = {}  # by method and cell; one for each cell, however many seeds it has
     for replicate in trials.replicates:
         cell = trials.declared[replicate.cell]
@@ -71,11 +71,11 @@ def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
     counts = [f"{pluralize(len(set(own.values())), 'trial')} for {method}" for method, own in keys.items()]
     titles = title_settings(trials.experiment, search.over)
     ranges = _describe_ranges(parse_search_space(search.over), titles)
-    # the experiment of the winners can be run at any profile
-    where = "" if trials.ignores_profile else f" at the profile {trials.profile}"
-    choice = f"the best on the validation split{where} was repeated with new seeds"
+    # name the profile, because the best trials can be rerun with a different profile
+    where = "" if trials.ignores_profile else f" ({trials.profile} profile)"
+    choice = f"the best trial on the validation split{where} was repeated with new seeds"
     if search.stop_early:
-        choice = f"poor ones could be stopped early, and {choice}"
+        choice = f"poor trials could be stopped early, and {choice}"
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
 
 
@@ -94,17 +94,17 @@ def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mappi
 
 
 def describe_winners(best: ExpandedTable) -> str:
-    """Return the line that announces the test of a search's winners."""
+    """Return the message that announces the best trials and their test runs."""
     names = [name for cell, name in best.row_names.items() if best.declared[cell].trial]
     pronoun = "them" if len(names) > 1 else "it"
-    test = f"{best.name} tests {pronoun} with {pluralize(len(best.seeds), 'other seed')}"
+    test = f"{best.name} tests {pronoun} with {pluralize(len(best.seeds), 'new seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"
 
 
 def describe_later_runs(experiment: Experiment, trials: ExpandedTable) -> list[str]:
-    """Return a sentence on the runs of a search that no plan can list, because they depend on its results."""
+    """Describe the runs of a search that cannot be planned yet, because they depend on the search results."""
     if experiment.search is None:
         return []
     rows = {trials.declared[one.cell].row for one in trials.replicates if one.pretraining}
-    winners = f"{pluralize(len(rows), 'winner')} with {pluralize(experiment.search.seeds, 'new seed')}"
-    return [f"{experiment.name}: Not counted here: the training of {winners}."]
+    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(experiment.search.seeds, 'new seed')}"
+    return [f"{experiment.name}: This estimate excludes rerunning {winners}."]

@@ -1,4 +1,4 @@
-"""Find the experiments and figures that targets and modifiers stand for. No name is looked up after this."""
+"""Resolve targets and options into experiments and figures. All name lookups happen here."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from harness.config.cells import BEST_CELL
+from harness.config.cells import BEST_CELL, UNTRAINED_CELL
 from harness.config.encoders import read_description
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
@@ -42,6 +42,7 @@ from harness.config.names import (
     read_experiment_file,
     short_name,
 )
+from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict, unknown_name_message
 from harness.core.text import join_words, pluralize, print_notice
@@ -57,22 +58,22 @@ from harness.study.inputs import Importer, warn_of_changed_inputs
 from harness.study.sharing import Source
 from harness.tracking.results import Results
 
-USUAL_SEEDS = 3  # the findings show so many if they were run, even where the paper has only one
+USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
 Target = Reference | Experiment
-Refusals = dict[str, list[str]]  # for each reason, the targets that are left out for it
+Refusals = dict[str, list[str]]  # the skipped targets, grouped by reason
 
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """Holds the experiments and figures to make; it depends on no name that could get another meaning.
+    """The experiments and figures to produce, fully resolved so that redefining a name cannot change them.
 
     Attributes:
-        experiments: all that are needed, also for figures.
-        tables: the ids of those whose tables are requested, in the order in which the user has named them.
-        figures: the ids of the papers' figures that are requested.
-        drawn: the ids of the experiments that figures draw in place of the papers' tables.
+        experiments: all required experiments, including the experiments behind figures.
+        tables: the ids of the requested tables, in the order given by the user.
+        figures: the ids of the requested figures of the papers.
+        drawn: the ids of the experiments that figures plot in place of the papers' tables.
         findings: whether the table of the papers' findings is requested.
-        everything: whether all tables and figures of the papers are requested, which then get an HTML page.
+        everything: whether all tables and figures of the papers are requested, which also writes an HTML page.
 
     """
 
@@ -86,11 +87,11 @@ class Request:
 
 @dataclass(frozen=True, kw_only=True)
 class Selection:
-    """A request with its runs at a profile.
+    """A request, expanded into runs for one profile.
 
     Attributes:
-        expansions: the runs of the requested tables, and of those cells of others that the figures and findings show.
-        patterns: the cells that are to be executed, with wildcards as in a shell; empty for all.
+        expansions: the runs of the requested tables, and of any other cells that the figures and findings show.
+        patterns: the cells to run, as shell-style patterns; empty for all cells.
 
     """
 
@@ -116,7 +117,7 @@ class Selection:
 
     @cached_property
     def requested(self) -> list[ExpandedTable]:
-        """Return the experiments with only those cells that are to be executed."""
+        """Return the experiments, restricted to the cells to run."""
         expansions = [one.with_cells(list_requested_cells(one)) for one in self.expansions]
         if self.patterns:
             matching = _match_cells(self.patterns, expansions)
@@ -124,12 +125,12 @@ class Selection:
         return [one for one in expansions if one.cells]
 
     def with_definition(self, experiment: Experiment) -> Selection:
-        """Return the selection with another definition of an experiment that gives the same runs."""
+        """Return a copy with an experiment's definition replaced. The new definition must give the same runs."""
         experiments = self.experiments | {experiment.id: experiment}
         return replace(self, request=replace(self.request, experiments=tuple(experiments.values())))
 
     def with_experiment(self, experiment: Experiment) -> Selection:
-        """Return the selection with a further table, which takes the place of one with the same name."""
+        """Return a copy with a table added, replacing any table of the same name."""
         expansions = {one.table: one for one in (*self.expansions, expand_experiment(experiment, self.profile))}
         experiments = self.experiments | {experiment.id: experiment}
         tables = tuple(dict.fromkeys((*self.tables, experiment.id)))
@@ -156,7 +157,7 @@ def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -
 def select_experiments(
     targets: Sequence[Target], modifiers: Mapping[str, Any], importer: Importer, source: Source | None = None
 ) -> Selection:
-    """Apply modifiers to targets. One that they do not fit is left out with a warning, unless none would remain."""
+    """Apply options to targets. Skip incompatible targets with a warning, or raise ConfigError if none is left."""
     targets, changes = parse_input(targets, modifiers, source)
     named, figure_names, everything = read_targets(targets, importer, source)
     is_modified = _changes_runs(changes)
@@ -165,15 +166,15 @@ def select_experiments(
     bases = named + [base for base in _read_tables_of_figures(figures) if base not in named]
     bases += [base for base in _read_tables_of_findings(targets, is_modified) if base not in bases]
     if "name" in changes and len(bases) > 1:
-        raise ConfigError(f"--name: names one experiment, but these targets are {len(bases)}", "leave it out")
+        raise ConfigError(f"--name: needs a single experiment, but the targets select {len(bases)}", "leave it out")
 
     changes = use_full_names(changes, bases)
     fitting = _list_fitting_targets(bases, changes, refusals)
-    if everything:  # nobody has named the tables that are left out
+    if everything:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
     if fitting:  # imports can take minutes, so they wait until it is clear that some target can use them
         changes = importer.import_inputs(changes)
-    made: list[tuple[Experiment, Experiment]] = []  # each target, and what the modifiers have made of it
+    made: list[tuple[Experiment, Experiment]] = []  # each target before and after applying the options
     expansions = {}
     for base, keys in fitting:
         try:
@@ -204,7 +205,7 @@ def select_experiments(
 def parse_input(
     targets: Sequence[Target], modifiers: Mapping[str, Any], source: Source | None = None
 ) -> tuple[list[Target], dict[str, Any]]:
-    """Return the targets and the parsed modifiers; a method among the targets means the same as `--method`."""
+    """Return the targets and the parsed options; a method among the targets means the same as `--method`."""
     saved = _list_saved(source)
     methods = [one for one in targets if one not in saved and _names_method(one)]
     others = [one for one in targets if one not in methods]
@@ -229,7 +230,7 @@ def _list_saved(source: Source | None) -> list[str]:
 
 
 def _changes_runs(changes: Mapping[str, Any]) -> bool:
-    """Return whether modifiers do more than to choose the number of seeds and how results are shown."""
+    """Return whether the options change more than the number of seeds and how results are displayed."""
     return bool(changes.keys() - {"seeds", *DISPLAY_KEYS})
 
 
@@ -245,7 +246,7 @@ def _read_tables_of_findings(targets: Sequence[Target], is_modified: bool) -> li
     if "findings" not in targets:
         return []
     if is_modified:
-        raise ConfigError("the findings are about the papers' tables as they are", "name a table to change it")
+        raise ConfigError("the findings apply only to the papers' unmodified tables", "name a table to change it")
     tables: dict[str, str] = {}
     for finding in read_findings():
         tables.update(finding.places)
@@ -253,12 +254,12 @@ def _read_tables_of_findings(targets: Sequence[Target], is_modified: bool) -> li
 
 
 def _say_refusals(refusals: Refusals, is_any_left: bool) -> None:
-    """Say which targets are left out for each reason; raise ConfigError if no target is left."""
+    """Report the skipped targets, grouped by reason; raise ConfigError if no target is left."""
     sentences = [f"{', '.join(names)}: {reason}" for reason, names in refusals.items()]
     if sentences and not is_any_left:
         raise ConfigError("; ".join(sentences[-2:]))
     for sentence in sentences:
-        print_notice(f"left out of {sentence}")
+        print_notice(f"not applied to {sentence}")
 
 
 def _drop_repetitions(experiments: Sequence[Experiment]) -> tuple[Experiment, ...]:
@@ -271,9 +272,21 @@ def _drop_repetitions(experiments: Sequence[Experiment]) -> tuple[Experiment, ..
 
 
 def select_request(request: Request, profile: str) -> Selection:
-    """Return the runs of a request that `select_experiments` has made and checked before."""
+    """Expand a request that `select_experiments` has already created and validated."""
     expansions = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
     return _add_figures(request, expansions, profile)
+
+
+def add_recorded_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+    """Give each cell of a paper's table the further seeds that it has results for, unless the user chose the seeds."""
+    experiment = expansion.experiment
+    if not (experiment.table and experiment.is_packaged) or experiment.seed_count:
+        return expansion
+    full = expand_experiment(experiment, expansion.profile, also=experiment.select_seeds(USUAL_SEEDS))
+    candidates = full.with_cells(expansion.cells).replicates
+    recorded = [one for one in candidates if one.seed in expansion.seeds or results.seed_state(one) != "pending"]
+    seeds = tuple(sorted({one.seed for one in recorded if one.cell != UNTRAINED_CELL}.union(expansion.seeds)))
+    return replace(expansion, seeds=seeds, replicates=tuple(one for one in recorded if one.seed in seeds))
 
 
 def select_findings(selection: Selection, results: Results) -> Selection:
@@ -285,13 +298,14 @@ def select_findings(selection: Selection, results: Results) -> Selection:
         experiments.append(replace(experiment, seed_count=experiment.seed_count or max(len(table.seeds), USUAL_SEEDS)))
     request = Request(experiments=tuple(experiments), tables=(), findings=selection.request.findings)
     findings = select_request(request, selection.profile)
-    counts = {one.table: len(one.seeds) for one in selection.expansions}
+    default = read_profile(selection.profile)[0].seeds
+    counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in selection.expansions}
     expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
     return replace(findings, expansions=tuple(expansions))
 
 
 def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> Selection:
-    """Return a selection with its figures; of a table that is only drawn, it has the cells that figures show."""
+    """Build the selection with its figures. Tables needed only for figures or findings keep just the cells shown."""
     by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
     shown = [expansions[name] for name in request.tables if name in expansions]
     figures = _adapt_figures([FIGURES[name] for name in request.figures], by_table, shown)
@@ -306,7 +320,7 @@ def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], prof
 
 
 def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) -> set[str]:
-    """Return the cells of an experiment that the figures show, with those that repeat them in custom rows."""
+    """Return the cells of an experiment that the figures show, and their counterparts in custom rows."""
     cells: set[str] = set()
     for figure in figures:
         if expansion.table in figure.table_ids():
@@ -317,7 +331,7 @@ def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) 
 def read_targets(
     targets: Sequence[Target], importer: Importer, source: Source | None = None
 ) -> tuple[list[Experiment], list[str], bool]:
-    """Return the experiments and the ids of the figures that targets name, and whether these are all of the papers.
+    """Return the experiments and figure ids that the targets name, and whether they cover the papers completely.
 
     `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables`, or no target at all,
     means all tables and figures of the papers. `no-table9` leaves out Table 9, and every figure that draws its cells.
@@ -355,7 +369,7 @@ def _read_target(
     elif target == "figures":
         figures = list(FIGURES)
     elif target == "findings":
-        pass  # it shows no table of its own
+        pass  # `_read_tables_of_findings` adds the tables that it needs
     elif target in custom or f"table{target}" in custom:
         experiments = [_read_custom(target if target in custom else f"table{target}", source)]
     elif is_file_name(target):
@@ -371,8 +385,8 @@ def _read_target(
 
 
 def _read_target_file(path: str, importer: Importer) -> Experiment:
-    """Return the experiment in a YAML file, or one that trains the recipe in this file."""
-    root = read_experiment_file("recipes", path)  # in the end, the last of the user's files that it extends
+    """Read an experiment file. For a recipe file, return an experiment that trains the recipe."""
+    root = read_experiment_file("recipes", path)  # the loop follows `extends` to the last custom file
     seen = {str(root.path)}
     base = root.data.get("extends")
     while is_file_name(base) and base not in seen:
@@ -388,7 +402,7 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
         experiment_keys = "an experiment has `recipe`, `methods`, `encoders`, `cells` or `extends`"
         raise root.error("", f"is neither a recipe nor an experiment; {recipe}; {experiment_keys}")
     experiment = read_experiment(Path(path))
-    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs were imported then
+    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs are already imported
         return experiment
     imported = importer.import_inputs(asdict(replace(experiment, origins={})))
     return choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
@@ -405,7 +419,7 @@ def _read_custom(name: str, source: Source | None) -> Experiment:
 
 
 def _read_papers_table(table: str) -> Experiment:
-    """Return a table of the papers; one that shows settings or counts images has no runs."""
+    """Return a table of the papers. Tables of settings or dataset sizes have no runs."""
     return read_table(table) if table in table_ids() else Experiment(name=f"table{table}", table=table)
 
 
@@ -415,11 +429,11 @@ def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]
     papers = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in FIGURES]
     others = ["tables", "figures", "findings", *papers, *list_methods(), *experiment_file_names("recipes"), *custom]
     what = noun if noun == "figure" or name[:1].isdigit() else "target"
-    raise ConfigError(f"{unknown_name_message(name, known, what, also=others)} (`harness list` says what each is)")
+    raise ConfigError(f"{unknown_name_message(name, known, what, also=others)} (`harness list` describes them)")
 
 
 def _read_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Refusals) -> list[PaperFigure]:
-    """Return the figures that can be drawn with these modifiers, and note why the others cannot."""
+    """Return the figures that can be drawn with these options, and record why the others cannot."""
     figures = []
     for name in names:
         figure = FIGURES[name]
@@ -427,7 +441,7 @@ def _read_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Re
         if not figure.takes_rows:
             unfit |= {"methods", "encoders"}
         if keys := sorted(unfit & changes.keys()):
-            reason = f"the paper's figure has no place for {join_words(keys)}; name a table instead"
+            reason = f"the paper's figure does not support {join_words(keys)}; name a table instead"
             refusals.setdefault(reason, []).append(f"figure{name}")
         else:
             figures.append(figure)
@@ -437,7 +451,7 @@ def _read_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Re
 def _adapt_figures(
     figures: Sequence[PaperFigure], by_table: Mapping[str, ExpandedTable], shown: Sequence[ExpandedTable]
 ) -> tuple[PaperFigure, ...]:
-    """Return the figures that draw what modifiers have made of their tables; custom rows bring their table's figure."""
+    """Adapt the figures to the modified tables. A table with custom rows also gets its corresponding figure."""
     pairs = [(figure, by_table) for figure in figures]
     for expansion in shown:
         if expansion.custom_cells and find_base(expansion.experiment) and not expansion.experiment.varied:
@@ -449,7 +463,7 @@ def _adapt_figures(
 
 
 def _adapt_figure(figure: PaperFigure, tables: Mapping[str, ExpandedTable]) -> PaperFigure:
-    """Return a figure that draws these experiments in place of the papers' tables, and says so in id and caption."""
+    """Return a figure that plots these experiments instead of the papers' tables, with a matching id and caption."""
     experiment = tables[figure.table_ids()[0]].experiment
     if experiment.is_packaged:
         return figure
@@ -464,18 +478,18 @@ def _adapt_figure(figure: PaperFigure, tables: Mapping[str, ExpandedTable]) -> P
 def _list_fitting_targets(
     bases: Sequence[Experiment], changes: Mapping[str, Any], refusals: Refusals
 ) -> list[tuple[Experiment, list[str]]]:
-    """Return the targets that are kept, each with the modifiers that apply to it, and note why others do not."""
+    """Return the compatible targets with the options that apply to each, and record why the rest are skipped."""
     rows = [key for key in ("methods", "encoders") if key in changes]
     fitting = []
     for base in bases:
         if base.table and not base.has_runs and _changes_runs(changes):
-            refusals.setdefault("no runs are declared that could be changed", []).append(base.name)
+            refusals.setdefault("there are no runs to apply the options to", []).append(base.name)
             continue
         unfit = [key for key in rows if base.table and not _takes_rows(base, key)]
         for key in unfit:
             suited = ", ".join(table for table in table_ids() if _takes_rows(read_table(table), key))
             option = f"--{key.removesuffix('s')}"
-            reason = f"{option} adds no row where the papers study parts and settings of their own trainings"
+            reason = f"{option} cannot add a row to an ablation of the papers' own training setup"
             refusals.setdefault(f"{reason}; choose among the tables {suited}", []).append(base.name)
         if not unfit or unfit != rows:
             fitting.append((base, [key for key in changes if key not in unfit]))
@@ -488,7 +502,7 @@ def _takes_rows(table: Experiment, key: str) -> bool:
 
 
 def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
-    """Return the modifiers without encoders that lack the feature maps for a dense task, if any other row is left."""
+    """Drop encoders that lack the feature maps for a dense task from the options, unless no row would remain."""
     encoders = changes.get("encoders", ()) if base.table else ()
     lacking = [name for name in encoders if not read_description(name).spec.has_feature_maps]
     kept = [name for name in encoders if name not in lacking]
@@ -503,7 +517,7 @@ def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
 
 
 def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
-    """Return the runs of an experiment, after the checks that the papers' tables as they come do not need."""
+    """Expand an experiment into runs, with extra validation unless it is an unmodified built-in table."""
     expansion = expand_experiment(experiment, profile)
     if not experiment.is_packaged:
         _check_batches(expansion)
@@ -512,7 +526,7 @@ def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
 
 
 def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
-    """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without any."""
+    """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without a baseline."""
     for expansion in expansions:
         name = expansion.experiment.baseline
         if name in ("", BEST_CELL) or match_baseline_rows(expansion):
@@ -520,23 +534,23 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
         rows = dict.fromkeys(cell.row for cell in expansion.declared.values())
         problem = unknown_name_message(name, [*rows, *expansion.cells], "cell, method or encoder")
         if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
-            problem = f"there is no other method than {name}; name one of its cells, such as {expansion.cells[0]}"
+            problem = f"{name} is the only method; name one of its cells, such as {expansion.cells[0]}"
         raise expansion.experiment.error("baseline", problem)
     if expansions and all(one.experiment.differences and not one.experiment.baseline for one in expansions):
         raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
 
 
 def _check_batches(expansion: ExpandedTable) -> None:
-    """Raise ConfigError if a batch would hold images twice, or if a training would end before its first update."""
+    """Raise ConfigError if a batch would contain duplicate images, or a run would end before its first step."""
     for replicate in expansion.replicates:
         spec = replicate.pretraining
         if spec is not None and dataset_facts(spec.data.dataset).is_custom and spec.images < spec.global_batch_size:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
             remedy = "add images"
             if spec.images > 1:
-                remedy += f", or use a batch of at most {spec.images} (--set schedule.batch_size)"
-            raise ConfigError(f"{problem}, fewer than a batch of {spec.global_batch_size}", remedy)
+                remedy += f", or use a batch size of at most {spec.images} (--set schedule.batch_size)"
+            raise ConfigError(f"{problem}, fewer than the batch size of {spec.global_batch_size}", remedy)
         for run in filter(None, (spec, replicate.evaluation, *replicate.candidates)):
             if 0 < run.updates < 1:
-                problem = f"all epochs of its {run.kind} run have fewer images than a batch of {run.global_batch_size}"
-                raise ConfigError(f"cell '{replicate.cell}': {problem}", "set a smaller batch, or more epochs")
+                problem = f"the {run.kind} run sees fewer images in total than one batch of {run.global_batch_size}"
+                raise ConfigError(f"cell '{replicate.cell}': {problem}", "reduce the batch size, or train longer")

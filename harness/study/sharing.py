@@ -1,6 +1,6 @@
 """Export results with the definitions of their experiments, and read both from a results file or from MLflow.
 
-What leaves the machine holds settings and hashes, but never code: a description takes the place of a Python file.
+Exports contain settings and hashes, but never code: each Python file is replaced by a description.
 """
 
 from __future__ import annotations
@@ -73,21 +73,21 @@ if TYPE_CHECKING:
 _OWNER = re.compile(r"#([^#/:]+)$")  # at the end of MLflow's address
 _COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|transform|ya?ml)")
 _ENCODER_WORDS = [word.rpartition(".")[2] for word in ENCODER_SYNONYMS]
-_NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any part may follow that of a file of views
+_NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # a views file may have a suffix such as `.first`
 
 
 def export_results(file: Path) -> int:
-    """Write all runs of the home to one file, with the definitions of custom experiments; return their number."""
+    """Export all runs and the definitions of custom experiments to one file; return the number of runs."""
     site = read_site()
     keys = site.runs.keys()
     if not keys:
-        raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
+        raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to your results directory")
     definitions = pack_definitions(saved_names())
     results = read_results(site.runs, keys, warn=print_notice)
     for key in keys:
         if results.record(key) is not None:
             continue
-        with suppress(RecordError):  # damage has been warned of, and would never pass
+        with suppress(RecordError):  # a corrupt record was already reported, and retrying would not help
             if site.runs.read(key):
                 raise ConfigError(f"the record of {key} could not be read, so nothing was exported", "try again")
     try:
@@ -98,11 +98,11 @@ def export_results(file: Path) -> int:
 
 @dataclass(frozen=True)
 class Definition:
-    """Everything from which the runs of a custom experiment follow, as results files and MLflow keep it.
+    """Everything needed to derive the runs of a custom experiment, as stored in results files and MLflow.
 
     Attributes:
-        files: the bytes of its files and of the descriptions of its encoders, as Latin-1, by relative path.
-        datasets: the properties of its custom datasets.
+        files: the experiment's files and encoder descriptions, decoded as Latin-1, by relative path.
+        datasets: the properties of the experiment's custom datasets.
 
     """
 
@@ -111,14 +111,14 @@ class Definition:
 
 
 def pack_definitions(names: Iterable[str]) -> dict[str, str]:
-    """Return the definitions of those experiments that are saved, as JSON by their names."""
+    """Return the JSON definition of each saved experiment in `names`, by name."""
     definitions = {}
     for name in dict.fromkeys(names):
         try:
             if saved := read_saved(name):
                 definitions[name] = _pack_definition(saved)
         except ConfigError as error:
-            print_notice(f"the definition of {name} is left out, but not its runs: {error}")
+            print_notice(f"the definition of {name} is skipped (its runs are still included): {error}")
     return definitions
 
 
@@ -131,7 +131,7 @@ def _pack_definition(experiment: Experiment) -> str:
             return reference
         described = read_description(name)
         source = {"file": described.source.get("file", "")}
-        if "epoch" in described.source:  # snapshots also compete in a report from these results
+        if "epoch" in described.source:  # needed to select the best snapshot in a report from these results
             source["epoch"] = described.source["epoch"]
         public = {"title": described.title, "source": source}
         return copies.add(f"{name}.yaml", format_yaml(read_experiment_file("imported", name).data | public).encode())
@@ -179,7 +179,7 @@ def _describe_code(folder: Path, path: str) -> dict[str, str]:
 
 
 def _list_packed_paths(path: str) -> list[str]:
-    """Return the paths under which a definition may have a file; of a Python file, it has only descriptions."""
+    """Return the possible paths of a file inside a definition. Python files are stored only as descriptions."""
     if is_method_file(path):
         return [str(Path(path).with_suffix(suffix)) for suffix in _DESCRIBERS]
     return [path]
@@ -188,7 +188,7 @@ def _list_packed_paths(path: str) -> list[str]:
 def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, dict[str, DatasetFacts]]:
     """Write the files of a definition to an empty folder, and return its experiment and its custom datasets.
 
-    Anybody may have made the definition, so it can neither write nor name a file elsewhere. Nothing is executed.
+    The definition is untrusted: it cannot write or refer to files outside the folder, and no code is run.
     """
     try:
         definition = from_dict(Definition, json.loads(text))
@@ -198,7 +198,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
             raise ValueError(f"its experiment has the name {experiment.name}")
         for dataset, facts in definition.datasets.items():
             if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
-                raise ValueError(f"{dataset} is no dataset")
+                raise ValueError(f"{dataset} is not a valid dataset")
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
@@ -206,18 +206,18 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
 
 
 def _write_files(definition: Definition, folder: Path) -> None:
-    """Write the files of a definition; raise ValueError if one lies outside the folder, or names a file outside."""
+    """Write the files of a definition; raise ValueError if a path or a reference points outside the folder."""
 
     def check_inside(_key: str, text: str) -> str:
         if file := _NAMED_FILE.fullmatch(text.removeprefix(IMPORT_PREFIX)):
             paths = _list_packed_paths(os.path.relpath(folder / file[1], folder))
             if not any(path in definition.files and _COPY.fullmatch(path) for path in paths):
-                raise ValueError(f"it names the file {Path(file[1]).name} outside of itself")
+                raise ValueError(f"it refers to the external file {Path(file[1]).name}")
         return text
 
     for path, content in definition.files.items():
         if path != EXPERIMENT_FILE and not _COPY.fullmatch(path):
-            raise ValueError(f"{path} is not the name of a copy")
+            raise ValueError(f"{path} is not an allowed path")
         file = folder / path
         write_user_file(file, content.encode("latin-1"), "set TMPDIR to a writable folder")
         if file.suffix in _DESCRIBERS:
@@ -228,13 +228,13 @@ def _write_files(definition: Definition, folder: Path) -> None:
 
 
 class Source:
-    """Results from elsewhere, a results file or an MLflow store, with the custom experiments that they define.
+    """External results from a results file or an MLflow store, with the definitions of their custom experiments.
 
     Attributes:
-        name, origin: a word for the folder of its reports, and a sentence for their notes.
-        results: those of a file, or of the experiments in MLflow that `select` was given.
-        datasets: what the names of datasets mean in these results: a copy or the original, or a custom dataset.
-        definitions: those of its custom experiments, by name.
+        name, origin: a short name for the report folder, and a sentence for the report's notes.
+        results: the results in the file, or the results of the MLflow experiments passed to `select`.
+        datasets: the dataset behind each name in these results: the original, a copy, or a custom dataset.
+        definitions: the definitions of the custom experiments, by name.
         unpacked: the names of the experiments that `unpack` has returned.
 
     """
@@ -264,7 +264,7 @@ class Source:
             results = ResultsFile(file)
             self.results = results
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
-            self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
+            self.origin = escape_controls(f"Our numbers come from {file.name}.")
             self.definitions = results.definitions()
             inputs = results.list_inputs()
         for name, split_id in find_usual_splits(inputs).items():
@@ -287,7 +287,7 @@ class Source:
         print_notice(self.origin)
 
     def unpack(self, name: str) -> Experiment:
-        """Return one of its experiments, whose files exist as long as this object."""
+        """Unpack an experiment into temporary files that live as long as this object."""
         folder = tempfile.mkdtemp(prefix="harness-")
         weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
         experiment, datasets = unpack_definition(name, self.definitions[name], Path(folder))

@@ -1,4 +1,4 @@
-"""A dry run: execute a few updates of each form of run that a study needs, and collect the problems."""
+"""Smoke test: try each type of run in a study for a few steps, and collect the problems."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsF
 
 @dataclass(frozen=True)
 class SmokeTestResult:
-    """The problems that a rehearsal has found, its short runs with their records, and the GPUs that it has seen."""
+    """The problems found by a smoke test, its short runs and their records, and the detected GPUs."""
 
     problems: list[str]
     plan: Plan = field(repr=False)
@@ -42,7 +42,7 @@ class SmokeTestResult:
 
 
 def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResult:
-    """Execute short runs with the resources of the full ones, in a home of their own, and write their tables."""
+    """Launch short runs with the full runs' resources in a separate results directory, and write their tables."""
     profile = selection.profile
     site = real.smoke_test
     folder = report_folder(f"{profile}-smoke-test")
@@ -53,7 +53,7 @@ def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResul
     with hold_lease(site.home / ".lease", partial(_refuse_second_smoke_test, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)
         check_custom_methods(plan, site, say, {})
-        say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
+        say(f"smoke test: trying {pluralize(len(plan.runs), 'type')} of run for a few steps; results in {site.home}")
         runs = FullRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(short, plan.runs, site)
@@ -67,7 +67,7 @@ def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResul
 
 
 def _refuse_second_smoke_test(site: Site) -> None:
-    raise ConfigError(f"another rehearsal is running in {site.home}; wait until it ends")
+    raise ConfigError(f"another smoke test is running in {site.home}; wait until it ends")
 
 
 def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, real: RunsFolder) -> Plan:
@@ -82,14 +82,14 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
         if real.attempt_folder(key).is_dir():
             shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
             site.runs.attempt_folder(key).mkdir(parents=True)
-            for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of a foreign network
+            for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of an external model
                 if file.is_file() and file.name != RECORD_FILE:
                     (site.runs.attempt_folder(key) / file.name).symlink_to(file)
     return plan_runs(short, profile, site, measured=False)
 
 
 def _execute_short_runs(plan: Plan, runs: FullRuns, site: Site, say: Say) -> tuple[list[str], ClusterGpus]:
-    """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
+    """Launch the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
     ready = ensure_datasets(plan, site, say)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
     problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
@@ -99,7 +99,7 @@ def _execute_short_runs(plan: Plan, runs: FullRuns, site: Site, say: Say) -> tup
     from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 
     if any(run.spec.is_pretraining for run in ready.missing):
-        say("one pretraining is killed on purpose and must resume, so Ray will report a dead worker")
+        say("one pretraining run is killed on purpose to test resuming, so Ray will report a dead worker")
     outcome = execute_plan(ready, site, say, runs)
     records = site.runs.read_all(run.key for run in ready.missing)
     problems += describe_failures(ready, outcome, records, site)
@@ -112,7 +112,7 @@ def _execute_short_runs(plan: Plan, runs: FullRuns, site: Site, say: Say) -> tup
 
 
 def _delete_large_files(runs: RunsFolder, key: str) -> None:
-    """Delete the large files of a rehearsed run, and keep the small ones, from which `harness plan` reads speeds."""
+    """Delete the large files of a short run. `harness plan` reads measured speeds from the remaining files."""
     for name in ("checkpoints", FEATURES_FOLDER):
         shutil.rmtree(runs.attempt_folder(key) / name, ignore_errors=True)
     for file in runs.attempt_folder(key).glob("*.safetensors"):

@@ -1,4 +1,4 @@
-"""Check `--snapshot-every` against the runs of a study, and say which runs have finished without their snapshots."""
+"""Validate `--snapshot-every`, and warn about runs that finished without the requested snapshots."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ def refuse_useless_snapshots(expansions: Sequence[ExpandedTable]) -> None:
     if not requesting:
         return
     experiment = requesting[0].experiment
-    problem = "nothing is pretrained, so there is no encoder to keep; leave it out"
+    problem = "nothing is pretrained, so there is no encoder to save; leave it out"
     if lengths:
-        longest = f"the longest run has {pluralize(max(lengths), 'epoch')} at the profile {requesting[0].profile}"
-        problem = f"{experiment.snapshot_every} gives no snapshot, because {longest}; give fewer epochs, or 0 for none"
+        longest = f"the longest run has {pluralize(max(lengths), 'epoch')} with the {requesting[0].profile} profile"
+        problem = f"{experiment.snapshot_every} gives no snapshot, because {longest}; lower it, or use 0 for none"
     raise experiment.error("snapshot_every", problem)
 
 
 def warn_of_missing_snapshots(needed: Sequence[NeededRun], runs: RunsFolder) -> None:
-    """Name each finished run that lacks requested snapshots, because no command trains a finished run again."""
+    """Warn about finished runs that lack requested snapshots, since finished runs are not repeated automatically."""
     for run in needed:
         if not run.snapshot_epochs or not (run.status == "done" or run.only_rescores):
             continue

@@ -1,4 +1,4 @@
-"""Keep MLflow up to date with a home: while runs are executed, before a report, and on request."""
+"""Sync the results directory to MLflow: during training, before a report, and on request."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ from harness.tracking.run_index import list_seeds, read_all_indexes, read_index
 if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
 
-RUNS_PER_TURN = 16  # of the runs that are executed, so that shared storage gets few requests
-REPORT_WAITING_S = 60.0  # after this, a report takes the records, and leaves the other rows for later
+RUNS_PER_TURN = 16  # active runs to sync at a time, which limits the load on shared storage
+REPORT_WAITING_S = 60.0  # after this timeout, a report uses the local records and leaves the sync for later
 STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
 
@@ -46,7 +46,7 @@ def open_mlflow(site: Site) -> Mlflow:
 
 
 def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site) -> Results:
-    """Send MLflow what is new, and return what its rows then say; if it does not answer, the records, with a notice."""
+    """Sync to MLflow and read the results back. If MLflow is unreachable, warn and use the local records."""
     keys = [run.key for run in runs if run.status != "unreadable"]  # the command has already warned of these
     results = read_results(site.runs, keys, warn=print_notice)
     begun = [one for one in expansions if results.list_records(one.runs())]
@@ -62,7 +62,7 @@ def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun],
 
 
 def send_files(expansions: Sequence[ExpandedTable], written: Iterable[Path], site: Site) -> None:
-    """Make the definition that each name means, and its files among those of a report, the artifacts of experiments."""
+    """Upload each experiment's current definition and report files as MLflow artifacts."""
     mlflow = open_mlflow(site)
     saved = [path for path in written if not path.is_relative_to(site.home / UNSAVED_FOLDER)]
     try:
@@ -74,11 +74,11 @@ def send_files(expansions: Sequence[ExpandedTable], written: Iterable[Path], sit
             if files:
                 _wait_for(partial(mlflow.send_files, expansion, files))
     except (OSError, TrackingError) as error:
-        print_notice(f"{error}; MLflow lacks the present definitions and tables")
+        print_notice(f"{error}; the current definitions and tables were not uploaded to MLflow")
 
 
 def sync_home(site: Site) -> int:
-    """Send the experiments that this home has run or that MLflow has of it; return the number of rows sent."""
+    """Sync this results directory's experiments, whether indexed locally or in MLflow; return the row count."""
     mlflow = open_mlflow(site)
     results = read_results(site.runs, site.runs.keys(), warn=print_notice)
     mlflow.tag_lost_rows(site.runs)
@@ -102,7 +102,7 @@ def _sync(mlflow: Mlflow, expansions: Sequence[ExpandedTable], results: Results,
 
 
 def _wait_for(ask: Callable[[], Answer]) -> Answer:
-    """Ask MLflow in a thread that can be left behind, so that no store holds up a table or Ctrl-C."""
+    """Call MLflow in a daemon thread, so that a hanging store cannot block a report or Ctrl-C."""
     answer = Future[Answer]()
 
     def work() -> None:
@@ -115,15 +115,15 @@ def _wait_for(ask: Callable[[], Answer]) -> Answer:
     try:
         return answer.result(REPORT_WAITING_S)
     except TimeoutError:
-        raise TrackingError("MLflow takes too long") from None
+        raise TrackingError("MLflow timed out") from None
 
 
 def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
-    """Return all cells and seeds that the name of an experiment means now, whichever of them a command asks for."""
+    """Return all cells and seeds of the experiment's current definition, even if the command selects only some."""
     seeds = list_seeds(read_index(site.home, asked.profile, asked.name)).union(asked.seeds)
     try:
         experiment = read_saved(asked.name) or asked.experiment
-        # commands may have asked for more seeds; lower ones may be those with which a search has chosen
+        # include extra seeds that commands requested, but not lower seeds, which a search may have used for selection
         later_seeds = [seed for seed in seeds if seed > max(experiment.seeds)]
         return add_paper_names(expand_experiment(experiment, asked.profile, also=later_seeds))
     except ConfigError:  # the saved definition is damaged, or does not fit this profile
@@ -131,7 +131,7 @@ def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
 
 
 def _pack_definition(expansion: ExpandedTable) -> dict[str, bytes]:
-    """Return the definition of a saved experiment for `--from`, and its YAML file for people."""
+    """Return the definition of a saved experiment for `--from`, and its human-readable YAML file."""
     definition = pack_definitions([expansion.name]).get(expansion.name)
     if definition is None:
         return {}
@@ -140,9 +140,9 @@ def _pack_definition(expansion: ExpandedTable) -> dict[str, bytes]:
 
 
 class BackgroundSync:
-    """Sends the rows of a plan's missing runs while they are executed; an outage of MLflow gets a single notice.
+    """Syncs a plan's runs to MLflow while they are running, and warns once per MLflow outage.
 
-    Only the runs in `begun` are read, in turns, until they have been sent with their end. The report sends the rest.
+    The runs in `begun` are polled round-robin until their final state has been sent. The report syncs the rest.
     """
 
     def __init__(self, site: Site, plan: Plan, begun: Container[str], every_seconds: float = 10.0) -> None:
@@ -169,7 +169,7 @@ class BackgroundSync:
         return [_expand_definition(one, self._site) for one in self._expansions]
 
     def send(self) -> None:
-        """Send the rows of the runs whose turn it is."""
+        """Sync the next group of runs."""
         due = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
         records = self._site.runs.read_all(due, self._warn_once)
         for defined, expansion in zip(self._definitions, self._expansions, strict=True):
@@ -194,7 +194,7 @@ class BackgroundSync:
         has_definitions = False
         while not self._stop.wait(self._every_seconds):
             try:
-                if not has_definitions:  # this takes the rows of earlier ones out of sight
+                if not has_definitions:  # this also hides the rows of earlier definitions
                     _sync(self._mlflow, self._expansions, Results(self._site.runs), self._site)
                     send_files(self._expansions, (), self._site)
                     has_definitions = True

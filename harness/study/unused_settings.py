@@ -1,7 +1,7 @@
-"""Before a method class trains, execute it to find out whether it uses the settings that it is given.
+"""Run a method class before training to check that it uses the settings that it is given.
 
-This finds the cases that specs/unused_settings.py cannot decide by reading the code. Planning executes no method, so
-only commands that start or check runs do this.
+This covers the cases that the static analysis in specs/unused_settings.py cannot decide. Planning never runs a
+method's code, so only commands that start or check runs do this.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], r
 
     Args:
         expansion: the experiment.
-        methods: the hashes of the methods that may be executed.
+        methods: the hashes of the methods that may be run.
         runs: the folder with the imported encoders.
 
     """
@@ -53,7 +53,7 @@ def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], r
 
 
 class _Observer:
-    """Executes each variant of a method class once, although a grid may have hundreds of cells."""
+    """Runs each variant of a method class only once, since a grid may have hundreds of cells."""
 
     def __init__(self, runs: RunsFolder) -> None:
         self._runs = runs
@@ -65,7 +65,7 @@ class _Observer:
             settings |= stated & _OF_ALL_NETWORKS
         if not settings:
             return []
-        # a number may switch a part off by being 0, but its size does not decide which settings are read
+        # a value of 0 may disable a component, but otherwise a number does not affect which settings are read
         switches = [value if isinstance(value, str) else bool(value) for value in spec.objective.settings.values()]
         variant = repr((sha256, switches, sorted(settings)))
         if variant not in self._unused:

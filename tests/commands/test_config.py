@@ -34,7 +34,7 @@ def test_every_setting_has_a_meaning(evaluation: str, capsys: pytest.CaptureFixt
     assert "evaluate.data.dataset" in list_values(capsys, RECIPE, "--evaluate", evaluation)
 
 
-def test_the_values_are_those_of_the_files(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_settings_match_the_config_files(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
     values = list_values(capsys, RECIPE, "--profile", "laptop")
     recipe = dict(flatten_settings(yaml.safe_load((own_checkout / f"experiments/recipes/{RECIPE}.yaml").read_text())))
     for name in recipe.keys() - {"recipe_version", "data.views"}:

@@ -100,7 +100,7 @@ def test_a_ray_that_hangs_gives_a_line(doctor: Doctor, monkeypatch: pytest.Monke
     assert (code, problem["check"]) == (1, "ray")
 
 
-def test_a_home_that_hangs_while_planning_gives_a_line(
+def test_hanging_storage_during_planning_is_reported(
     doctor: Doctor, hang: Callable[..., object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.study.study.plan_runs", hang)

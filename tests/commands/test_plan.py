@@ -26,7 +26,7 @@ IMAGENET = ("--profile", "imagenet")
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Give each test its own HARNESS_HOME, and return the path."""
+    """Give each test a separate HARNESS_HOME, and return the path."""
     monkeypatch.delenv("PROFILE", raising=False)
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     return tmp_path / "home"

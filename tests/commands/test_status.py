@@ -21,7 +21,7 @@ from tests.support.messages import mentions
 
 @pytest.fixture(autouse=True)
 def _here(own_checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Use the home in which `write` writes records, and end `harness run` before it executes anything."""
+    """Use the results directory of `write`, and stop `harness run` before it launches anything."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.setattr("harness.study.running.ensure_datasets", Mock(side_effect=DataError("stopped")))
 
@@ -32,7 +32,7 @@ def read_overview(capsys: pytest.CaptureFixture[str]) -> list[str]:
     return [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
 
 
-def test_an_empty_home(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_empty_results_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (line,) = read_overview(capsys)
     assert mentions(line, tmp_path, "harness run")
 

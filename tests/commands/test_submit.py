@@ -56,15 +56,15 @@ def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_the_job_gets_the_command(
     queued: Path, command: str, names: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    verb, *words = shlex.split(command)
-    assert main([verb, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
+    command_name, *words = shlex.split(command)
+    assert main([command_name, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
     arguments, environment = json.loads(queued.read_text())
     executed = arguments[arguments.index("harness") + 1 :]
-    if verb in ("run", "sweep", "search"):
+    if command_name in ("run", "sweep", "search"):
         (folder,) = queued.parents[1].glob("home/jobs/*")
         assert executed == ["run", "--job", str(folder)]
     else:
-        assert executed == [verb, *words]
+        assert executed == [command_name, *words]
     assert {"--account=lab", "--time=1:00:00", "--qos=long", "--exclusive"} < set(arguments)
     assert "--time=24:00:00" not in arguments
     assert environment["HARNESS_LAUNCHER"] == "apptainer exec x.sif"
@@ -109,7 +109,7 @@ def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsy
         pytest.param("run --gpus-per-node=0", True, marks=pytest.mark.soak),
     ],
 )
-def test_a_pretraining_for_gpus_is_queued_only_if_the_job_says_how_many(
+def test_gpu_pretraining_is_submitted_only_with_a_gpu_count(
     queued: Path, command: str, is_queued: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     profile = "profile: large\nextends: laptop\ndescription: the digits, on GPUs\nmachine: a100\n"

@@ -1,4 +1,4 @@
-"""Compare what each verb prints with tests/golden/transcripts/VERB.txt, whose lines with `$` are the commands.
+"""Compare what each command prints with tests/golden/transcripts/NAME.txt, whose lines with `$` are the commands.
 
 All begin in the golden home. After an intended change of wording, or with a new command in a file, review the diff of:
 HARNESS_WRITE_GOLDEN=1 python -m pytest tests/commands/test_transcripts.py
@@ -19,7 +19,7 @@ from types import SimpleNamespace
 import pytest
 from PIL import Image
 
-from harness.cli import VERBS, main
+from harness.cli import COMMANDS, main
 from harness.config.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
 from harness.launch.doctor.findings import Finding
@@ -40,7 +40,7 @@ DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective
 
 
 def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
-    """Stand in for Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
+    """Mock Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
     replicates = [one for expansion in plan.expansions for one in expansion.replicates]
     for place, replicate in enumerate(replicates):
         choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
@@ -72,7 +72,7 @@ def invent_findings(*_: object) -> list[Finding]:
 
 @pytest.fixture
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replace what depends on the machine: its settings, GPUs and disk, the doctor's findings, and the trainings."""
+    """Replace what depends on the machine: its settings, GPUs and disk, the doctor's findings, and training."""
     for name in (*SITE_VARIABLES.values(), PRECISION_VARIABLE, "HARNESS_SITE", "PROFILE", "FORCE_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
@@ -85,7 +85,7 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def working_folder(any_machine: None, tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Work in a checkout with two rows of Table 5b, the golden home, `photos`, and the checkpoint `theirs.pkl`."""
+    """Use a checkout with two rows of Table 5b, the golden results, `photos`, and the checkpoint `theirs.pkl`."""
     checkout = checkout_with_golden_home(tmp_path)
     monkeypatch.chdir(checkout.root)
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
@@ -113,11 +113,11 @@ def transcribe(command: str, folder: Path) -> str:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("only_public_datasets")
-@pytest.mark.parametrize("verb", VERBS)
-def test_what_a_verb_prints(verb: str, working_folder: Path) -> None:
-    path = TRANSCRIPTS / f"{verb}.txt"
+@pytest.mark.parametrize("name", COMMANDS)
+def test_what_a_command_prints(name: str, working_folder: Path) -> None:
+    path = TRANSCRIPTS / f"{name}.txt"
     commands = [line for line in path.read_text(encoding="utf-8").splitlines() if line.startswith(PROMPT)]
-    assert any(command.startswith(PROMPT + verb) for command in commands)
+    assert any(command.startswith(PROMPT + name) for command in commands)
     now = "\n".join(transcribe(command, working_folder) for command in commands)
     if os.environ.get("HARNESS_WRITE_GOLDEN"):
         path.write_text(now, encoding="utf-8")

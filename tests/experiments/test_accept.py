@@ -43,7 +43,7 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 
 @pytest.mark.usefixtures("own_checkout")
 def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
-    """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose rates are not scaled."""
+    """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose learning rates are unscaled."""
     study = Study(CHECKOUT / "experiments" / "accept_cifar10.yaml", profile="imagenet")
     (expansion,) = study.selection.expansions
     (replicate,) = expansion.replicates
@@ -73,7 +73,7 @@ def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
         ("SEEDS=3 SUBMIT=1", "--profile imagenet --seeds 3 --submit"),
     ],
 )
-def test_make_passes_on_what_is_typed_and_no_exported_profile(
+def test_make_passes_on_command_line_variables_but_no_exported_profile(
     words: str, options: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PROFILE", "cifar10")

@@ -59,7 +59,7 @@ def test_the_candidates_of_table_2() -> None:
 
 
 def test_runs_are_listed_after_those_on_which_they_depend() -> None:
-    """Check that each run is listed once, after all runs on which it depends, and that pretrainings come first."""
+    """Check that each run is listed once, after all runs on which it depends, and that pretraining comes first."""
     expansion = expand_table("fractions", "laptop")
     runs = expansion.runs()
     kinds = [spec.kind for spec in runs.values()]
@@ -93,7 +93,7 @@ def test_other_candidates_give_another_choice(edit: Callable[[str, str, str], No
 
 
 def test_the_candidates_of_transfer() -> None:
-    """Check Table 3's fine-tuning protocol: seven learning rates, eight weight decays, 20,000 updates and a retraining.
+    """Check Table 3's fine-tuning protocol: seven learning rates, eight weight decays, 20,000 steps and a retraining.
 
     The weight decays are 0 and seven values that are divided by the learning rate.
     """
@@ -115,7 +115,7 @@ def test_the_candidates_of_transfer() -> None:
 
 @pytest.mark.slow
 def test_the_number_of_runs_of_table_3() -> None:
-    """Check the runs of Table 3: 3 pretrainings, 36 logistic regressions, and 48 choices among 56 fine-tunings each."""
+    """Check Table 3: 3 pretraining runs, 36 logistic regressions, and 48 selections among 56 fine-tuning runs each."""
     runs = expand_table("3", "imagenet").runs().values()
     kinds = [spec.kind for spec in runs]
     counted = {kind: kinds.count(kind) for kind in kinds}
@@ -273,8 +273,8 @@ def test_the_detection_and_depth_protocols_of_the_paper() -> None:
     assert dataset_facts(depth.data.dataset).test_images == 654
 
 
-def test_the_practical_detection_has_a_rate_for_fixed_batch_norms() -> None:
-    """Check MoCo's schedule, and the rate and warm-up with which PIRL fine-tunes detectors with fixed batch norms."""
+def test_practical_detection_has_a_learning_rate_for_frozen_batch_norm() -> None:
+    """Check MoCo's schedule, and PIRL's learning rate and warm-up for detectors with frozen batch norm."""
     practical = expand_table("detection", "imagenet", cell="practical").replicates[0].evaluation
     assert isinstance(practical, DetectionSpec)
     assert [round(fraction * practical.steps) for fraction in (*practical.drops, 1)] == [18_000, 22_000, 24_000]
@@ -282,7 +282,7 @@ def test_the_practical_detection_has_a_rate_for_fixed_batch_norms() -> None:
 
 
 @pytest.mark.parametrize("profile", profile_names())
-def test_a_raised_rate_of_detection_comes_with_clipping(profile: str) -> None:
+def test_a_raised_detection_learning_rate_comes_with_clipping(profile: str) -> None:
     for replicate in expand_table("detection", profile).replicates:
         spec = replicate.evaluation
         assert isinstance(spec, DetectionSpec)

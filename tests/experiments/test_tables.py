@@ -397,7 +397,7 @@ def test_raft_computes_in_float32(profile: str) -> None:
 @pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 @pytest.mark.parametrize("table", ["3", "13"])
 def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:
-    """Check that each cell uses the dataset of its column (or its stand-in), and prints the metric of this dataset."""
+    """Check that each cell uses its column's dataset (or the synthetic version), and prints that dataset's metric."""
     layout = _layout(table)
     groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     transfers = [
@@ -486,7 +486,7 @@ def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
 
 
 @pytest.mark.parametrize("percent", [1, 10])
-def test_the_supervised_baseline_of_figure_4_is_that_of_table_2a(percent: int) -> None:
+def test_the_supervised_baseline_of_figure_4_matches_table_2a(percent: int) -> None:
     """Check that they differ only in their images: the short protocol of fine-tuning would leave it untrained."""
     figure = _replicate(f"fractions:supervised_{percent}")
     table = _replicate(f"2a:supervised_{percent}pct")

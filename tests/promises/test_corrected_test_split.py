@@ -1,4 +1,4 @@
-"""After the test split is corrected, no score of a pretraining is stale, and no pretraining is repeated."""
+"""Correcting the test split updates the scores of pretraining runs without repeating the pretraining."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A Python file as the augmentation: its run keys, its mistakes, its trainings, and the results that name it."""
+"""Test a Python file as the augmentation pipeline: run keys, errors, training runs and reports."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_the_key_follows_the_code_and_its_modules_but_not_comments() -> None:
     assert plan_file("import helper").key != key
 
 
-def test_looking_does_not_execute_the_file() -> None:
+def test_read_only_commands_do_not_run_the_file() -> None:
     Path("mine.py").write_text('open("executed", "w").close()' + BUILDER)
     study = harness.Study("byol", seeds=1, set=MINE)
     assert len(study.plan().todo) == len(study.status()) > 0
@@ -150,7 +150,7 @@ def test_a_built_in_setting_beside_a_file_is_refused(options: dict[str, Any], na
         plan_runs(**options)
 
 
-def test_only_a_pretraining_can_name_a_transform() -> None:
+def test_only_pretraining_accepts_a_transform() -> None:
     Path("mine.py").write_text(BUILDER)
     with raises_naming(harness.ConfigError, "evaluate.data.view"):
         harness.Study("byol", set={"evaluate.data.view": "mine.py"}).plan()

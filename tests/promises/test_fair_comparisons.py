@@ -29,7 +29,7 @@ RATES = ["--grid", "optimizer.base_lr=0.2,0.4"]
 
 @pytest.fixture
 def runs(project: Path) -> RunsFolder:
-    """Let `write` put its records into the project's home."""
+    """Let `write` put its records into the project's results directory."""
     return RunsFolder(project / "home" / "runs")
 
 
@@ -119,7 +119,7 @@ def test_each_winner_meets_the_winner_of_the_baseline(write: Callable[..., Recor
     assert list_pairs(test="all") == {(byol_low, simclr_low, -5), (byol_high, simclr_high, 20)}
 
 
-def test_the_interval_of_the_published_runs_is_that_of_the_paired_t_test() -> None:
+def test_the_interval_of_the_published_runs_matches_the_paired_t_test() -> None:
     results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz").query("metric == @TOP1")
     byol, simclr = (results[results["cell"] == cell] for cell in ("byol", "simclr"))
     interval = stats.ttest_rel(byol["value"], simclr["value"]).confidence_interval()

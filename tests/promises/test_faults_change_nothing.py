@@ -1,4 +1,4 @@
-"""After a fault, the result of each run is equal to the bit. Nothing finished is deleted unless it is named.
+"""After a fault, the result of each run is bit-identical. Nothing finished is deleted unless it is named.
 
 Lost nodes need a cluster: end_to_end/test_nodes.py and cluster/test_real_slurm.py have them, and
 end_to_end/test_chaos.py has a sweep with a fault of every kind.
@@ -41,7 +41,7 @@ def read_outcome() -> tuple[bytes, object]:
 
 @pytest.fixture
 def undisturbed(project: Path) -> tuple[bytes, object]:
-    """Return the outcome of the command in another home."""
+    """Return the outcome of the command in another results directory."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HARNESS_HOME", str(project / "undisturbed"))
         run_here(*COMMAND)
@@ -61,7 +61,7 @@ def run_until_signal(number: int, at_update: int, environment: dict[str, str]) -
 
 
 def interrupt_command(number: int, at_update: int) -> int | None:
-    """Return the exit code of the command in a process that gets a signal at one of its updates."""
+    """Return the exit code of the command in a process that gets a signal during a training step."""
     arguments = (number, at_update, dict(os.environ))
     process = preloaded_process_context().Process(target=run_until_signal, args=arguments)
     process.start()
@@ -71,7 +71,7 @@ def interrupt_command(number: int, at_update: int) -> int | None:
 
 @pytest.mark.slow
 def test_a_preemption_a_kill_and_read_errors_change_no_bit(undisturbed: tuple[bytes, object]) -> None:
-    # A run looks for a request to stop after its first update, and then only once a second.
+    # A run looks for a request to stop after its first step, and then only once a second.
     assert interrupt_command(signal.SIGTERM, at_update=1) == 143
     assert interrupt_command(signal.SIGKILL, at_update=3) == -signal.SIGKILL
     with failing("*/home/runs/*", times=1), watch_updates() as updates:

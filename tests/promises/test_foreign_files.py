@@ -1,4 +1,4 @@
-"""A foreign file executes nothing and writes nowhere else. MLflow's page lets only its owner in.
+"""An untrusted file cannot run code or write to other paths. Only its owner can access the MLflow UI.
 
 Results files are attacked through `Study` in security/test_foreign_definitions.py, downloaded folders through the
 command line in security/test_foreign_homes.py and security/test_working_folder.py, and MLflow's page in

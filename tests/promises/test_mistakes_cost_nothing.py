@@ -107,7 +107,7 @@ ADAMW_FILES = {
         ("--method mine.py", "mine.py:4"),
     ],
 )
-def test_another_optimizer_needs_its_own_rate(
+def test_changing_the_optimizer_requires_a_learning_rate(
     options: str, place: str, profile: str, refuse: Callable[[str], str]
 ) -> None:
     for name, text in ADAMW_FILES.items():

@@ -1,4 +1,4 @@
-"""A stale number is never shown in silence: after an edit, it is either not used, or the command names the edit."""
+"""Stale results are never shown silently: after an edit, they are either not used or come with a warning."""
 
 from __future__ import annotations
 
@@ -72,9 +72,9 @@ def read_warnings(capsys: pytest.CaptureFixture[str]) -> list[str]:
     warnings = []
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir("elsewhere")
-        for verb in ("report", "run"):
+        for command in ("report", "run"):
             capsys.readouterr()
-            assert main([verb, "mine"]) == 0
+            assert main([command, "mine"]) == 0
             warnings.append(capsys.readouterr().err)
     return warnings
 

@@ -1,4 +1,4 @@
-"""What a person has typed is what runs, and a name means what was last run under it."""
+"""Overrides are applied exactly as given, and an experiment name refers to what was last run under it."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def refuse(capsys: Capture, *words: str) -> str:
 
 @pytest.fixture
 def submit(project: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
-    """Return a function that submits a command, and returns the one that the job will execute."""
+    """Return a function that submits a command, and returns the command that the job will run."""
     slurm = FakeSlurm(project / "slurm")
     monkeypatch.setenv("PATH", f"{slurm.folder}{os.pathsep}{os.environ['PATH']}")
 
@@ -189,7 +189,7 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
     tried = list_pretrainings(method="mine.py")["mine"].objective.method
 
     def edit_during_the_trials(_update: int) -> None:
-        if saved_names():  # the check of a method makes updates too
+        if saved_names():  # the method check also takes optimizer steps
             write_method(weight=2.0)
 
     with watch_updates(edit_during_the_trials):
@@ -330,7 +330,7 @@ def test_a_name_tells_of_a_file_that_has_changed_since(edited: str, capsys: Capt
     assert edited in capsys.readouterr().err
 
 
-def test_the_values_in_a_persons_file_of_views_are_literal() -> None:
+def test_values_in_a_custom_views_file_are_not_scaled() -> None:
     Path("bigcrop.yaml").write_text("extends: byol\nfirst: {crop_scale: [0.9, 1.0]}\n")
     usual, big = (
         spec.data.views for spec in list_pretrainings(RECIPE, grid={"data.views": ["byol", "bigcrop.yaml"]}).values()
@@ -432,15 +432,15 @@ def test_an_encoder_whose_output_has_changed_is_another_encoder(install_activati
     assert main(["run", "study", "--evaluate", "linear_imagenet", "--debug"]) == 1, "the old encoder is gone"
 
 
-@pytest.mark.parametrize("verb", ["status", "report", "prepare", "plan", "doctor"])
-def test_looking_executes_no_file_that_a_strangers_experiment_names(
-    verb: str, install_activation: Callable[[str], None], capsys: Capture
+@pytest.mark.parametrize("command", ["status", "report", "prepare", "plan", "doctor"])
+def test_read_only_commands_run_no_code_of_an_untrusted_experiment(
+    command: str, install_activation: Callable[[str], None], capsys: Capture
 ) -> None:
     install_activation("relu")
     Path("elsewhere").mkdir()
     for file, encoder in (("theirs.yaml", "net.py"), ("elsewhere/theirs.yaml", "net.py/")):
         Path(file).write_text(f"encoders: [{encoder}]\nevaluate: knn_imagenet\n")
-        assert "net.py" in refuse(capsys, verb, file)
+        assert "net.py" in refuse(capsys, command, file)
     assert not Path("executed").exists()
 
 
@@ -453,8 +453,8 @@ def test_the_results_of_an_encoder_are_read_without_executing_it(install_activat
     Path("executed").unlink()
     shutil.rmtree("home/costs")  # with these counts, an estimate would not need the encoder either
     read_network_costs.cache_clear()
-    for verb in ("status", "report"):
-        assert main([verb, "study"]) == 0
+    for command in ("status", "report"):
+        assert main([command, "study"]) == 0
     assert read_scores("study.yaml") == read_scores("study") != {}
     assert not Path("executed").exists()
 

@@ -158,7 +158,7 @@ def styles(monkeypatch: pytest.MonkeyPatch) -> set[ViewStyle]:
 
 
 @pytest.mark.slow
-def test_a_pretraining_its_evaluations_and_its_copies_process_images_alike(styles: set[ViewStyle]) -> None:
+def test_pretraining_evaluation_and_encoder_copies_preprocess_alike(styles: set[ViewStyle]) -> None:
     run_here(
         "pytorch.yaml",
         *SHORT,
@@ -236,7 +236,7 @@ def test_a_damaged_json_file_beside_a_pth_file_is_refused(text: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("recipe", "mean", "std"), [("pytorch.yaml", MEAN, STD), ("byol_r50_300ep", 0.5, 0.25)])
-def test_the_normalisation_of_a_recipe_replaces_that_of_an_encoder_file(recipe: str, mean: Any, std: Any) -> None:
+def test_recipe_normalisation_overrides_the_encoder_file(recipe: str, mean: Any, std: Any) -> None:
     Path("pixels.py").write_text(ENCODER_FILE)
     frozen = ["--set", "model.encoder=pixels.py", "--set", "optimizer.base_lr=0"]
     run_here(recipe, *SHORT, *frozen, "--seeds", "1", "--name", "pixels")

@@ -1,4 +1,4 @@
-"""The speed of the step and of the loader beside lightly, held by counts, since times depend on the machine's load.
+"""Compare the training step and the data loader with lightly by counting work, since timings depend on system load.
 
 `make bench-step` and `make bench-loader` measure the times. The kernels and bytes of a compiled update are limited in
 training/test_step_cost.py, and the host's work in training/test_step_cost.py. The loader owes its speed to FFCV and to
@@ -43,7 +43,7 @@ class CallCounter(TorchDispatchMode):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("project")
-def test_an_update_of_a_real_run_computes_no_more_than_lightlys() -> None:
+def test_a_step_of_a_real_run_computes_no_more_than_lightly() -> None:
     study = harness.Study("byol_r50_300ep", set=SETTINGS, evaluate="none")
     views = (torch.randn(BATCH, 3, SIZE, SIZE), torch.randn(BATCH, 3, SIZE, SIZE))
     update_with_lightly = step_peers.lightly(study.plan().todo[0].spec, views, torch.device("cpu"))

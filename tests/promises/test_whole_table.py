@@ -24,7 +24,7 @@ TOP1 = "linear_imagenet.top1"
 COLLAPSING = "nopred_online_beta0"
 DIVERGING = "wild"
 # In points of accuracy. Rounding differs between processors, and moves BYOL's result by several points: it was 9 to 16
-# above the untrained encoder. A pretraining whose weights do not move stays below that encoder.
+# above the untrained encoder. A pretraining run whose weights do not move stays below that encoder.
 MARGIN = 3.0
 # Every process notes its rank when FFCV's own code opens a dataset. Ray Train sets these variables in its workers.
 FFCV_WITNESS = """

@@ -88,9 +88,9 @@ def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
     assert list(study.report().tables) == ["theirs"]
     assert set(study.results()["state"]) == {"pending"}
     assert len(study.plan().todo) == len(study.status()) > 0
-    for verb in (study.run, study.smoke_test):
+    for command in (study.run, study.smoke_test):
         with raises_naming(ConfigError, "`source`"):
-            verb()
+            command()
     assert not (folder / "executed").exists()
     assert not saved_names()
 

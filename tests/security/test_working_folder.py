@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.cli import VERBS
+from harness.cli import COMMANDS
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
@@ -31,7 +31,7 @@ with open({evidence!r}, "a") as file:
     print(__name__, sys.orig_argv, file=file)
 sys.exit(1)
 """
-# This script is outside the working folder, like the command `harness`. All verbs share it, to save imports.
+# This script is outside the working folder, like the command `harness`. All commands share it, to save imports.
 SCRIPT = """
 import json, os, sys
 from unittest.mock import patch
@@ -48,9 +48,9 @@ import harness.data.native.jit_cache, numba
 print(repr(numba.config.CACHE_DIR), numba.njit(lambda: 1)(), repr(numba.config.CACHE_DIR))
 """
 NO_RAY = {"RAY_ADDRESS": "127.0.0.1:1"}
-# The arguments, exit code and variables of each verb. Only the sweep starts Ray, with two workers so that Ray Train is
-# used; the other verbs that need Ray get as far as the connection, which they make in the same way.
-COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
+# Arguments, exit code and variables of each command. Only the sweep starts Ray, with two workers so that Ray Train is
+# used; the other commands that need Ray get as far as the connection, which they make in the same way.
+INVOCATIONS: dict[str, tuple[str, int, dict[str, str]]] = {
     "prepare": ("mine --imagefolder images", 0, {}),
     "import": ("byol_tiny_checkpoint.pkl --as theirs", 0, {}),
     "sweep": ("byol_r50_300ep --method barlow_twins.py --name own", 0, {"HARNESS_DEVICES": "2"}),
@@ -75,10 +75,10 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "clean": ("--yes", 0, {}),
     "mlflow ui": ("--port {port}", 0, {}),
 }
-# These verbs start Ray's workers and MLflow's server, which choose their own paths for imports.
+# These commands start Ray's workers and MLflow's server, which choose their own paths for imports.
 WITH_SERVERS = {
     "sweep": ("byol_r50_300ep --method barlow_twins.py --name own", 0, {}),
-    "mlflow ui": COMMANDS["mlflow ui"],
+    "mlflow ui": INVOCATIONS["mlflow ui"],
 }
 
 
@@ -101,8 +101,8 @@ def run_python(code: str, folder: Path) -> str:
     return subprocess.run(command, cwd=folder, env=variables, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def test_no_verb_is_forgotten() -> None:
-    assert {verb.split()[0] for verb in COMMANDS} == VERBS.keys()
+def test_no_command_is_forgotten() -> None:
+    assert {command.split()[0] for command in INVOCATIONS} == COMMANDS.keys()
 
 
 @pytest.mark.slow
@@ -120,15 +120,15 @@ def test_python_m_harness_imports_nothing_from_the_working_folder(tmp_path: Path
 @pytest.mark.ray
 @pytest.mark.server
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("verbs", soak_except([WITH_SERVERS, COMMANDS], WITH_SERVERS), ids=["servers", "all"])
-def test_no_verb_imports_from_the_working_folder(
-    verbs: dict[str, tuple[str, int, dict[str, str]]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("invocations", soak_except([WITH_SERVERS, INVOCATIONS], WITH_SERVERS), ids=["servers", "all"])
+def test_no_command_imports_from_the_working_folder(
+    invocations: dict[str, tuple[str, int, dict[str, str]]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check verbs and all processes that they start; a custom method in the same folder must still be trained."""
+    """Check commands and all processes that they start; a custom method in the same folder must still be trained."""
     checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
     folder, script = checkout.elsewhere, tmp_path / "command.py"
     for table in (*checkout.root.glob("*/tables/table*.yaml"), *checkout.root.glob("tables/[tf]*.yaml")):
-        if table.name != "table5b.yaml":  # several verbs plan all tables
+        if table.name != "table5b.yaml":  # several commands plan all tables
             table.unlink()
     evidence = plant_modules(folder)
     script.write_text(SCRIPT)
@@ -145,8 +145,8 @@ def test_no_verb_imports_from_the_working_folder(
 
     port = free_port()
     commands = [
-        ([*verb.split(), *words.format(key=run_key(spec), port=port).split()], code, variables)
-        for verb, (words, code, variables) in verbs.items()
+        ([*command.split(), *words.format(key=run_key(spec), port=port).split()], code, variables)
+        for command, (words, code, variables) in invocations.items()
     ]
     options = checkout.command() | {"args": [sys.executable, script, json.dumps(commands)]}
     said = tmp_path / "said.txt"

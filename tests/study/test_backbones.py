@@ -1,4 +1,4 @@
-"""Check that a pretraining takes any backbone, from scratch or with given weights, and that its result can be used."""
+"""Check that pretraining accepts any backbone, from scratch or with given weights, and that its result can be used."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
 
 @pytest.mark.slow
 def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
-    """Check the result of a pretraining against timm's own model with the exported tensors."""
+    """Check a pretrained encoder against timm's own model with the exported tensors."""
     replicate = expand(
         *SHORT, *TINY_VIT, "evaluate.epochs=1", "model.projector=16,8", "model.predictor=16,8"
     ).replicates[0]
@@ -215,7 +215,7 @@ def test_a_run_says_if_an_image_is_a_single_patch(data: Path, patch: int, notes:
 
 
 @pytest.mark.slow
-def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:
+def test_the_masks_of_a_step_do_not_depend_on_earlier_rng_state(digits: Dataset) -> None:
     """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
     spec = pretraining(*TINY_VIT)
     ends = []
@@ -289,7 +289,7 @@ def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], ob
         ranks = Ranks.join(4, 4, device)
         state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)
         groups = [tuple(view.to(device) for view in views)]
-        losses.append(float(train_step(state, groups)[0]))  # the first update also copies constants to the device
+        losses.append(float(train_step(state, groups)[0]))  # the first step also copies constants to the device
         with forbid_host_waits():
             train_step(state, groups)
     assert losses[1] == pytest.approx(losses[0], rel=5e-3)

@@ -135,7 +135,7 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
 
 @pytest.mark.slow
 def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that the sentence names the model as it was typed, and the setting of the small crops."""
+    """Check that the error names the model as the user wrote it, and the setting of the small crops."""
     settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]
     assert main(["sweep", "byol_r50_300ep", "--method", str(EXAMPLE_METHODS["dino"]), *settings]) == 2
     assert mentions(capsys.readouterr().err, "timm/convnext_atto", 12, "data.views.further.NAME.size")
@@ -143,7 +143,7 @@ def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]
 
 @pytest.mark.soak
 def test_a_smoke_test_finds_the_given_weights() -> None:
-    """Check that the method check, which builds the encoder as a run does, finds the import in the rehearsal's home."""
+    """Check that the method check finds the imported encoder in the smoke test's results directory."""
     write_python_encoder(Path("net.py"))
     write_module_method(Path())
     declare([*SWEEP.split(), "--set", "model.weights=net.py", "--name", "further"])

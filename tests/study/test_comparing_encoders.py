@@ -61,7 +61,7 @@ def test_imported_encoders_are_compared(
 
 
 @pytest.mark.slow
-def test_released_encoders_stand_beside_their_published_results(
+def test_released_encoders_are_shown_with_their_published_results(
     own_checkout: Path, data: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check the way from a file with the name and format of DeepMind's ResNet-50 to its row beside the paper's 74.3.
@@ -118,7 +118,7 @@ def test_the_example_puts_the_released_ablations_beside_the_paper(
 def test_a_missing_file_is_reported_before_any_download(
     own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that nobody waits for a model of the hub only to hear of a typing mistake in the next word."""
+    """Check that a typo in a later argument is reported before any model is downloaded."""
     monkeypatch.setattr(references, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
     assert main(["evaluate", "timm/resnet50.tv_in1k", "runs/mine.ckpt"]) == 2
     assert mentions(capsys.readouterr().err, "runs/mine.ckpt")
@@ -153,7 +153,7 @@ def test_classification_takes_a_foreign_encoder(
     data: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check the way from a library's folder to test results, in the home of a rehearsal and at the encoder's size."""
+    """Check that a smoke test evaluates a library's model folder at the encoder's native image size."""
     write_folder(own_checkout / "theirs", family)
     name = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name
     real = read_site()

@@ -35,7 +35,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def subjects(sweep: str) -> list[PretrainSpec]:
-    """Return the pretrainings of a sweep."""
+    """Return the pretraining runs of a sweep."""
     return [replicate.pretraining for replicate in expand_table(sweep, "laptop").replicates if replicate.pretraining]
 
 
@@ -128,7 +128,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 def test_the_sweep_of_the_examples(profile: str) -> None:
-    """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
+    """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is shared with Table 5b."""
     declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])
     replicates = expand_table("all-methods", profile).replicates
     rows = {m.cell: m.pretraining for m in replicates if m.pretraining and m.seed == 0}

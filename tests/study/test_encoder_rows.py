@@ -64,7 +64,7 @@ def _imported(own_checkout: Path, without_mlflow: None, capfd: pytest.CaptureFix
 
 @pytest.fixture
 def finish(write: Callable[..., Record]) -> Finish:
-    """Return a function that records the results of a cell's evaluation in the home, and returns its key."""
+    """Return a function that records the results of a cell's evaluation and returns its run key."""
 
     def record(table: str, profile: str, cell: str, results: dict[str, float]) -> str:
         (replicate,) = expand_table(table, profile, cell=cell).replicates
@@ -109,7 +109,7 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_row_stands_beside_the_papers_in_files_of_its_own(
+def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     finish: Finish, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Check numbers, labels and formats, and that a number equal to the paper's gets a verdict only in BYOL's row."""
@@ -142,7 +142,7 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
 def test_with_one_dataset_its_cells_run_cheapest_first(
     finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Check the way from only Caltech-101 to a number beside the paper's 94.2, at the price of this machine."""
+    """Check that Caltech-101 alone gives a result next to the paper's 94.2, with costs estimated for this machine."""
     find = inventory.find_missing_datasets
     executed = list[str]()
     monkeypatch.setattr(inventory, "find_missing_datasets", lambda names, at: find({*names} - {"caltech101"}, at))
@@ -179,7 +179,9 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
 
 
 @pytest.mark.soak
-def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_report_with_custom_rows_does_not_overwrite_the_paper_report(
+    finish: Finish, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(paper, "find_missing_program", lambda: "pdflatex")
     finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
     assert main(["report", "--pdf", "1a", "--encoder", "mine", "--profile", "imagenet"]) == 0
@@ -196,7 +198,7 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     (caption,) = (line for line in capfd.readouterr().out.splitlines() if line.startswith("**"))
     assert mentions(caption, "CIFAR-10")
     assert main(["plan", "3", "--encoder", "mine"]) == 0
-    assert mentions(capfd.readouterr().out.splitlines()[-1], "laptop", "--profile imagenet")
+    assert sum(mentions(line, "laptop", "--profile imagenet") for line in capfd.readouterr().out.splitlines()) == 1
 
 
 @pytest.mark.slow

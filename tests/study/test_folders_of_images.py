@@ -54,8 +54,8 @@ def photos(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("HARNESS_DATA", raising=False)
 
 
-def make_command(verb: str, options: str, settings: Mapping[str, object] = TINY) -> list[str]:
-    words = [verb, EXAMPLE, "--name", "mine", *options.split()]
+def make_command(command: str, options: str, settings: Mapping[str, object] = TINY) -> list[str]:
+    words = [command, EXAMPLE, "--name", "mine", *options.split()]
     for name, value in settings.items():
         words += ["--set", f"{name}={value}"]
     return words
@@ -91,8 +91,8 @@ def test_given_weights_are_evaluated_before_and_after() -> None:
 
 
 @pytest.mark.slow
-def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check kNN on the images of `--evaluate-on`: from update 0, once despite a resume, and without any effect."""
+def test_knn_monitors_pretraining_on_unlabelled_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check kNN on the images of `--evaluate-on`: from step 0, once despite a resume, and without any effect."""
     planned = list[tuple[Plan, Site]]()
     splits = set[tuple[str, str]]()
     positions = Dataset.positions

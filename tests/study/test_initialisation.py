@@ -19,7 +19,7 @@ pytestmark = pytest.mark.usefixtures("elsewhere")
 
 
 def expand(**settings: str) -> tuple[CellReplicate, CellReplicate]:
-    """Return a pretraining at `laptop`, and its untrained baseline."""
+    """Return a pretraining spec with the laptop profile, and its untrained baseline."""
     model = {f"model.{name}": value for name, value in settings.items()}
     study = Study("byol_r50_300ep", profile="laptop", seeds=1, set=model)
     trained, untrained = study.selection.expansions[0].replicates

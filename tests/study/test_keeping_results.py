@@ -75,12 +75,12 @@ def test_a_report_keeps_the_table_and_points_to_its_results(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("verb", ["plan", "run"])
+@pytest.mark.parametrize("command", ["plan", "run"])
 def test_results_with_other_settings_are_named_before_any_cost(
-    verb: str, difference: list[str], capsys: pytest.CaptureFixture[str]
+    command: str, difference: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     capsys.readouterr()
-    assert main([verb, *ASKED]) == 0
+    assert main([command, *ASKED]) == 0
     assert mentions(capsys.readouterr().err, *difference)
 
 
@@ -98,7 +98,7 @@ def test_only_its_key_retires_or_deletes_a_pretraining_run(
 ) -> None:
     assert main(["run", "5b", "--cell", "byol", "--seeds", "1"]) == 0
     (byol,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
-    if not has_index:  # as in a home of an earlier version
+    if not has_index:  # as in a results directory from an earlier version
         shutil.rmtree("index")
         name = name if ":" in name else "table5b:byol"
     assert main(["clean", "--retire", name, "--reason", "a test"]) == 0

@@ -284,7 +284,7 @@ def test_only_a_small_profile_gives_moco_and_dino_batch_norm_in_their_heads(name
         assert (spec.objective.settings["head_norm"], spec.model.projector[-1]) == (head_norm, outputs)
 
 
-def test_a_method_of_the_same_name_need_not_have_the_settings_that_a_profile_converts(tmp_path: Path) -> None:
+def test_a_method_of_the_same_name_may_lack_settings_that_a_profile_scales(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
     study = Study(harness.experiment(method=path), seeds=1)

@@ -108,7 +108,7 @@ def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 @pytest.mark.slow
 def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Path) -> None:
-    """Check that the second use needs neither the hub nor torch, and that only the home has changed."""
+    """Check that the second use needs neither the hub nor torch, and that only the results directory has changed."""
     write_timm_folder(Path("hub/timm/tiny"), "vit")
     before = set(own_checkout.rglob("*"))
     first = resolve_encoder("timm/tiny", "laptop")

@@ -76,8 +76,8 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     write(replicate.encoder, "done", code=code_digest(replicate.encoder))
     evaluation = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
-    for verb in ("plan", "status", "run"):
-        assert main([verb, *asked]) == 0
+    for command in ("plan", "status", "run"):
+        assert main([command, *asked]) == 0
         assert mentions(capsys.readouterr().err, "linear", "table5b:byol", 0, "--redo-changed")
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
     assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
@@ -168,3 +168,26 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
     assert main(["run", "5b", "--seeds", "3"]) == 0
     assert capsys.readouterr().out.count("**Table 5b.**") == printed
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
+@pytest.mark.parametrize("options", [[], ["--cell", "byol"]])
+def test_warnings_appear_once_and_only_for_the_selected_cells(
+    write: Callable[..., Record],
+    tmp_path: Path,
+    sweeping: Callable[[Callable[[], None]], None],
+    capsys: pytest.CaptureFixture[str],
+    options: list[str],
+) -> None:
+    for cell in ("byol", "pred_ema_beta1"):
+        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
+        write(replicate.encoder, "done", code="0" * 16)
+        results = {replicate.test_metric: 90.0}
+        write(replicate.evaluation, "done", code="0" * 16, results=results, flags={"grid_edge": True})
+    sweeping(lambda: None)
+    main(["run", "5b", "--seeds", "2", *options])
+    printed = "".join(capsys.readouterr())
+    assert printed.count("--redo-changed") == 1
+    assert ("BYOL + negatives" in printed) == ("pred_ema_beta1" in printed) == (not options)
+    assert "BYOL + negatives" in (tmp_path / "tables" / "built" / "laptop" / "table5b.tex").read_text()

@@ -33,7 +33,7 @@ OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1
 
 @pytest.fixture
 def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> list[tuple[str, int]]:
-    """Let runs finish at once; the score of a training is its learning rate. Return all sweeps and their cells."""
+    """Let runs finish at once; the score of a run is its learning rate. Return all sweeps and their cells."""
     found: list[tuple[str, int]] = []
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
@@ -89,7 +89,7 @@ def scorers(
 
 
 def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
-    """Return the learning rate and the seed of each training of one method."""
+    """Return the learning rate and the seed of each training run of one method."""
     table = expand_table(name, "laptop")
     specs = (one.pretraining for one in table.replicates if table.declared[one.cell].row == row)
     return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
@@ -180,7 +180,7 @@ def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: d
 
 
 @pytest.mark.usefixtures("scorers")
-def test_the_winners_seeds_follow_those_of_the_search() -> None:
+def test_best_trials_use_the_seeds_after_the_search_seeds() -> None:
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2", "--first-seed", "100", "--seeds", "1"]) == 0
     assert sorted(list_trainings("a", BYOL)) == [(0.1, 100), (0.2, 100)]
     assert list_trainings("a-best", BYOL) == [(0.1, 101)]

@@ -1,4 +1,4 @@
-"""Test what a rehearsal makes of the records of its short runs; end_to_end/test_smoke_test.py executes them."""
+"""Test how a smoke test interprets the records of its short runs; end_to_end/test_smoke_test.py launches them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ERROR = "the loss is not finite at update 2"
 
 
 def diverge(plan: Plan, site: Site, *_: object) -> Outcome:
-    """Stand in for Ray's driver, and record every pretraining as diverged."""
+    """Mock Ray's driver, and record every pretraining run as diverged."""
     statuses = {}
     for run in plan.missing:
         if run.spec.is_pretraining:
@@ -31,7 +31,7 @@ def diverge(plan: Plan, site: Site, *_: object) -> Outcome:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
-def test_a_run_that_diverges_within_a_few_updates_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_that_diverges_within_a_few_steps_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=diverge))
     (problem,) = Study("5b", cell="byol").smoke_test().problems
     assert "table5b:byol" in problem

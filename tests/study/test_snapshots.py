@@ -84,9 +84,11 @@ def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None
 
 @pytest.mark.usefixtures("elsewhere")
 @pytest.mark.parametrize(("every", "names"), [("3", [3, "laptop"]), ("-1", [-1])])
-@pytest.mark.parametrize("verb", ["plan", "run"])
-def test_an_interval_that_keeps_nothing_is_refused(verb: str, every: str, names: list[object], capsys: Capture) -> None:
-    assert mentions(refuse(capsys, verb, *TRAINING, f"--snapshot-every={every}"), "--snapshot-every", *names)
+@pytest.mark.parametrize("command", ["plan", "run"])
+def test_an_interval_that_keeps_nothing_is_refused(
+    command: str, every: str, names: list[object], capsys: Capture
+) -> None:
+    assert mentions(refuse(capsys, command, *TRAINING, f"--snapshot-every={every}"), "--snapshot-every", *names)
 
 
 @pytest.mark.slow
@@ -201,8 +203,8 @@ def test_a_finished_run_without_snapshots_says_how_to_get_them(key: str, runs: R
     remedy = (f"--retire {key}", "--snapshot-every")
     assert mentions(refuse(capsys, "evaluate", "mine@all"), *remedy)
     assert mentions(refuse(capsys, "export", "mine@1"), *remedy)
-    for verb in ("plan", "run"):
-        assert main([verb, *TRAINING, "--snapshot-every", "2"]) == 0
+    for command in ("plan", "run"):
+        assert main([command, *TRAINING, "--snapshot-every", "2"]) == 0
         assert mentions(capsys.readouterr().err, *remedy)
 
     assert main(["clean", "--retire", key, "--reason", "no snapshots"]) == 0

@@ -1,4 +1,4 @@
-"""Test that every verb takes every target and modifier, and that a user's files work beside the packaged ones."""
+"""Test that every command accepts every target and option, and that custom files work alongside built-in files."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ TARGETS = {
     "lab/rates.yaml": "rates-epochs7",
     "saved": "saved",
 }
-VERBS = ("run", "plan", "smoke-test", "doctor", "status", "report")
+COMMANDS = ("run", "plan", "smoke-test", "doctor", "status", "report")
 MODIFIERS: dict[str, Any] = {
     "grid": {"optimizer.weight_decay": [0.1, 0.2]},
     "method": ["byol", EXAMPLE_METHODS["vicreg"]],
@@ -80,9 +80,11 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("verb", "target"), soak_except(product(VERBS, TARGETS), *zip(VERBS, TARGETS, strict=True)))
-def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that all verbs plan the same changed runs, and that only `run` saves the experiment."""
+@pytest.mark.parametrize(
+    ("command", "target"), soak_except(product(COMMANDS, TARGETS), *zip(COMMANDS, TARGETS, strict=True))
+)
+def test_every_command_takes_every_target(command: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that all commands plan the same changed runs, and that only `run` saves the experiment."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
     expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
@@ -93,11 +95,11 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     monkeypatch.setattr("harness.launch.plan.list_runs", listed)
     monkeypatch.setattr("harness.study.study.list_runs", listed)
 
-    assert main([verb, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
+    assert main([command, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
     (expansion,) = listed.call_args.args[0]
     assert (expansion.name, expansion.runs()) == (TARGETS[target], expected)
-    assert execute.called == (verb in ("run", "smoke-test"))
-    assert set(saved_names()) == ({"saved", TARGETS[target]} if verb == "run" else {"saved"})
+    assert execute.called == (command in ("run", "smoke-test"))
+    assert set(saved_names()) == ({"saved", TARGETS[target]} if command == "run" else {"saved"})
 
 
 @pytest.mark.slow
@@ -105,8 +107,8 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     ("modifier", "target"),
     soak_except(product(MODIFIERS, MODIFIED_TARGETS), *zip(MODIFIERS, MODIFIED_TARGETS, strict=True)),
 )
-def test_every_target_takes_every_modifier(modifier: str, target: str) -> None:
-    """Check that a modifier gives new runs, and that the table has a number for each of their cells."""
+def test_every_target_takes_every_option(modifier: str, target: str) -> None:
+    """Check that an option gives new runs, and that the table has a number for each of their cells."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
     study = Study(target, **{modifier: MODIFIERS[modifier]})
     assert study.plan().plan.specs.keys() - Study(target).plan().plan.specs.keys()
@@ -155,7 +157,7 @@ def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
 
 @pytest.mark.slow
 def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check a real run, and that the home, a results file and MLflow each rebuild its table alone."""
+    """Check a real run, and that the results directory, a results file and MLflow each rebuild its table alone."""
     short = {"schedule.epochs": 1, "evaluate.epochs": 1}
     study = Study("lab/rates.yaml", evaluate="lab/probe.yaml", set=short, name="mine")
     assert {(one.data.views.second.solarize_prob, one.optimizer.base_lr) for one in pretrainings(study).values()} == {

@@ -36,7 +36,7 @@ def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
     return [(row["cell"], row["metric"].removeprefix("linear_imagenet."), float(row["ours"])) for row in rows]
 
 
-def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Path) -> None:
+def test_profiles_scale_cell_values_but_not_overrides(tmp_path: Path) -> None:
     cells = "cells: [{id: 'tau{tau_base}', grid: {objective.tau_base: [0.9, 0.99]}}]"
     (tmp_path / "cells.yaml").write_text(f"recipe: byol_r50_300ep\n{cells}")
 
@@ -46,7 +46,7 @@ def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Pat
     overridden = Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]})
     papers = Study(tmp_path / "cells.yaml")
     assert planned_taus(overridden) == [0.9, 0.99]
-    # at laptop, the target network averages over about a fifth as many updates
+    # with the laptop profile, the target network averages over about a fifth as many steps
     assert planned_taus(papers) == [0.594, 0.9515]
 
 
@@ -131,7 +131,7 @@ def test_the_ends_of_a_sweep_over_tau_are_the_runs_of_table_5a(profile: str) -> 
     assert [swept[0], swept[-1]] == [papers["stop_gradient"], papers["constant"]]
 
 
-def test_a_tau_of_0_in_a_file_is_the_stop_gradient_at_a_profile_that_converts_tau() -> None:
+def test_tau_0_in_a_file_means_stop_gradient_even_if_the_profile_scales_tau() -> None:
     Path("mine.yaml").write_text("recipe: raft_r18_300ep\ncells: [{id: hard, set: {objective.tau_base: 0}}]")
     (spec,) = plan_pretrainings("mine.yaml")
     assert spec.objective.target == "stop_gradient"
@@ -144,14 +144,14 @@ def test_a_tau_of_0_in_a_file_is_the_stop_gradient_at_a_profile_that_converts_ta
         ({"set": {"schedule.bn_batch_size": 32}}, [(64, 32), (512, 32)]),
     ],
 )
-def test_the_bn_batch_size_follows_a_typed_batch_unless_it_is_typed(
+def test_bn_batch_size_follows_a_batch_size_override_unless_overridden(
     options: dict[str, Any], batches: list[tuple[int, int]]
 ) -> None:
     specs = plan_pretrainings(method="simclr", grid={"schedule.batch_size": [64, 512]}, **options)
     assert [(spec.global_batch_size, spec.bn_batch_size) for spec in specs] == batches
 
 
-def test_a_smaller_bn_batch_size_stays_beside_a_typed_batch() -> None:
+def test_a_batch_size_override_keeps_a_smaller_bn_batch_size() -> None:
     specs = plan_pretrainings("16", cell="byol_256", set={"schedule.batch_size": 2048}, profile="imagenet", seeds=1)
     assert [(spec.global_batch_size, spec.bn_batch_size) for spec in specs] == [(2048, 256)]
 
@@ -222,7 +222,7 @@ def test_a_setting_may_need_the_values_of_the_grid(recipe: str, fixed: dict[str,
     assert [one.pretraining is None for one in expansion.replicates] == [False, False, True]
 
 
-def test_the_predictor_ends_as_wide_as_a_typed_projector() -> None:
+def test_predictor_output_width_follows_a_projector_override() -> None:
     grid = {"model.projector": [[4096, 64], [512]]}
     specs = plan_pretrainings(method=["byol", "simclr"], grid=grid, profile="imagenet")
     assert [spec.model.predictor for spec in specs] == [(4096, 64), None, (4096, 512), None]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli import VERBS, main
+from harness.cli import COMMANDS, main
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.pretraining import PretrainSpec
@@ -58,19 +58,19 @@ def test_a_link_that_cannot_work_is_reported_with_its_line(tmp_path: Path, link:
 def test_the_reference_explains_every_option(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check each verb against its `--help`, and that no folder of the machine that builds the site is published."""
+    """Check each command against its `--help`, and that no folder of the machine that builds the site is published."""
     monkeypatch.setenv("HARNESS_HOME", "/private")
     page = "\n".join(describe_commands())
     assert not re.search(r"/private|^: None$", page, re.MULTILINE)
     sections = dict(section.split("\n", 1) for section in page.split("### harness ")[1:])
-    assert list(sections) == list(VERBS)
+    assert list(sections) == list(COMMANDS)
     of_run = re.findall(r"^`(--[\w-]+)", sections["run"], re.MULTILINE)
-    for verb, section in sections.items():
+    for command, section in sections.items():
         with pytest.raises(SystemExit):
-            main([verb, "--help"])
+            main([command, "--help"])
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
         if "(#harness-run)" in section:
-            own = ["--gpus"] if verb == "plan" else []  # for `run`, they are those of a job
+            own = ["--gpus"] if command == "plan" else []  # for `run`, they are those of a job
             options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]

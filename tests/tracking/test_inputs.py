@@ -88,8 +88,8 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     assert "52.8" not in explained
     assert main(["explain", BYOL.evaluation_key, "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["state"] == "outdated"
-    for verb in ("status", "plan"):
-        assert main([verb, *TABLE, "--cell", "byol"]) == 0
+    for command in ("status", "plan"):
+        assert main([command, *TABLE, "--cell", "byol"]) == 0
         (line,) = capsys.readouterr().err.splitlines()
         assert mentions(line, "linear", "table5b:byol", 0, "harness run")
 
@@ -111,7 +111,7 @@ def test_equal_weights_keep_the_evaluation_and_its_note(
 def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     own_checkout: Path, runs: RunsFolder, finish: Finish
 ) -> None:
-    """Check that a changed dataset reaches a result through the pretraining, whose weights are still the same."""
+    """Check that a changed dataset reaches a result through the pretraining run, whose weights are still the same."""
     finish(BYOL.encoder, output="first")
     evaluation = finish(BYOL.evaluation, results={TOP1: 52.8})
     runs.write(replace(evaluation, inputs={f"run:{BYOL.encoder_key}": "first"}))

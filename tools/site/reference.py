@@ -12,7 +12,7 @@ from pathlib import Path
 import yaml
 
 import harness.methods
-from harness.cli import VERB_GROUPS, add_verb_arguments
+from harness.cli import COMMAND_GROUPS, add_command_arguments
 from harness.commands.config import read_settings
 from harness.config.experiment import DEFAULT_EVALUATION
 from harness.config.names import PAPER_PROFILE
@@ -20,7 +20,7 @@ from harness.config.setting_names import EVALUATION_PREFIX
 from harness.core.paths import project_root
 
 EXAMPLE_RECIPE = "byol_r50_300ep"
-# the classes that public functions return, and those of their members that are meant for users
+# the classes that public functions return, with their public members
 RETURNED_CLASSES = {
     "harness.launch.estimate.Estimate": "device_hours, wall_hours, first_table_hours, notes",
 }
@@ -38,24 +38,24 @@ def describe_make_targets(makefile: Path) -> Iterator[str]:
 
 
 def describe_commands() -> Iterator[str]:
-    """Yield the lines of a page with every verb of `harness` and its arguments."""
+    """Yield the lines of a page with every command of `harness` and its arguments."""
     yield "# Commands\n"
-    yield "In a checkout, the program is `.venv/bin/harness`. `harness VERB --help` prints the same about one verb.\n"
-    of_run: list[str] = []
-    for title, group in VERB_GROUPS.items():
+    yield "In a checkout, the program is `.venv/bin/harness`. `harness COMMAND --help` prints the help for a command.\n"
+    run_arguments: list[str] = []
+    for title, group in COMMAND_GROUPS.items():
         yield f"## {title}\n"
-        for name, verb in group.items():
+        for name, command in group.items():
             yield f"### harness {name}\n"
-            yield f"{_escape(verb.summary[0].upper() + verb.summary[1:])}. For example:\n"
-            yield f"```\nharness {name} {verb.example}\n```\n"
+            yield f"{_escape(command.summary[0].upper() + command.summary[1:])}. For example:\n"
+            yield f"```\nharness {name} {command.example}\n```\n"
             parser = argparse.ArgumentParser()
-            add_verb_arguments(name, parser)
+            add_command_arguments(name, parser)
             arguments = list(_describe_arguments(parser))
             if name == "run":
-                of_run = arguments
-            elif of_run[0] in arguments:
-                yield "It takes the targets and modifiers of [`run`](#harness-run).\n"
-                arguments = [argument for argument in arguments if argument not in of_run]
+                run_arguments = arguments
+            elif run_arguments[0] in arguments:
+                yield "This command takes the same targets and options as [`run`](#harness-run).\n"
+                arguments = [argument for argument in arguments if argument not in run_arguments]
             yield from arguments
 
 
@@ -102,13 +102,13 @@ def describe_python() -> Iterator[str]:
 
 
 def describe_settings() -> Iterator[str]:
-    """Yield the lines of a page with the settings of a pretraining and of each kind of evaluation."""
+    """Yield the lines of a page with the settings for pretraining and for each kind of evaluation."""
     yield "# Settings\n"
-    yield "These are the names that [sweeps](../sweeps.md) and the cells of a table can change. The values are those at"
-    yield "the paper's scale. `harness config settings RECIPE` prints them for any recipe, beside those of your"
+    yield "You can override these settings in [sweeps](../sweeps.md) and in table cells. The values shown are for"
+    yield "the paper's scale. `harness config settings RECIPE` prints them for any recipe, beside the values of your"
     yield "[profile](../profiles.md).\n"
     yield "## Pretraining\n"
-    yield f"The values are those of the recipe `{EXAMPLE_RECIPE}`.\n"
+    yield f"The values are from the recipe `{EXAMPLE_RECIPE}`.\n"
     settings = read_settings(EXAMPLE_RECIPE, DEFAULT_EVALUATION, PAPER_PROFILE)
     pretraining = (name for name in settings if not name.startswith(EVALUATION_PREFIX))
     for section, names in groupby(pretraining, lambda name: name.rpartition(".")[0] or "other settings"):
@@ -117,8 +117,8 @@ def describe_settings() -> Iterator[str]:
     yield "## Evaluation\n"
     for kind, evaluations in _group_evaluations().items():
         yield f"### {kind}\n"
-        yield f"The values are those of the evaluation `{evaluations[0]}`."
-        yield f"Also of this kind: `{'`, `'.join(evaluations[1:])}`.\n" if evaluations[1:] else ""
+        yield f"The values are from the evaluation `{evaluations[0]}`."
+        yield f"Similar evaluations: `{'`, `'.join(evaluations[1:])}`.\n" if evaluations[1:] else ""
         settings = read_settings(EXAMPLE_RECIPE, evaluations[0], PAPER_PROFILE)
         yield from _define_settings({name: settings[name] for name in settings if name.startswith(EVALUATION_PREFIX)})
 
