@@ -1,7 +1,7 @@
-"""List the cells of an experiment, each with the settings that it changes.
+"""List the cells of an experiment. A cell is one encoder config with one evaluation, and is run once per seed.
 
-`list_rows` gives the rows that the experiment declares. `vary_rows` applies its `set` and `data` to them, and repeats
-them for each combination of its grid.
+`list_rows` returns the rows that the experiment declares. `vary_rows` applies the experiment's `set` and `data` to each
+row, and repeats the row for each combination in the grid.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from harness.specs.method_file import MethodFile
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"
-# begins the id of such a cell for one of several weights from which trainings continue; their name follows
+# in a sweep over initial weights, the cell `untrained.NAME` evaluates the weights NAME before training
 BEFORE_PREFIX = f"{UNTRAINED_CELL}."
-BEST_CELL = "best"  # stands for the cell with the best score on the validation split
+BEST_CELL = "best"  # alias for the cell with the best validation score
 # cell ids appear in file names, in MLflow tags and in addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
 _RANGE = re.compile(rf"(log|linear):{NUMBER_PATTERN}:{NUMBER_PATTERN}:(\d{{1,4}})")
-MAX_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
+MAX_CELLS = 10_000  # a larger sweep is almost certainly a typo
 _EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
 
 
 class Stated(NamedTuple):
-    """The value of a setting, with the file and line, or the option, that state it."""
+    """The value of a setting and its origin: a file and line, or a command-line option."""
 
     value: Any
     where: str
@@ -51,23 +51,23 @@ Combination = dict[str, Any]  # a value for each varied setting
 
 @dataclass(frozen=True, kw_only=True)
 class DeclaredCell:
-    """A single cell of a table; a declaration with a grid of values yields one such cell for each combination.
+    """A single cell of a table. An entry with a grid yields one cell per combination of values.
 
-    The names of settings of the evaluation begin with `evaluate.`.
+    Evaluation settings have the prefix `evaluate.`.
 
     Attributes:
         recipe_where, evaluation_where: the file and line that name the recipe and the evaluation.
         method: the custom method that changes the recipe, if there is one.
-        changes: the cell's own values, at the paper's scale.
-        overrides: the experiment's values, which are literal.
+        changes: the values that the cell declares, at the paper's scale.
+        overrides: the values from the experiment's `set`, `grid` and `data`, which the profile does not scale.
         row: the id that the cell has without the experiment's grid.
-        trial: the number of the cell's combination, from 1; 0 for a cell that no grid varies.
-        combination: the values of those varied settings that have an effect on it.
-        repeats: if the cell has one of the table's further evaluations, the id of its cell with the first.
-        written: the values that the user's recipe asks for; `SettingFilter` fills them in, and `unapplied` too.
-        unapplied: the settings that its pretraining run cannot apply, each with a message that says why.
-        imposed, table_recipe: if a recipe is a custom row in one of the paper's tables, the settings for which it gets
-            the values of BYOL's cell, and the recipe of that cell.
+        trial: the 1-based index of the cell's combination; 0 if no grid applies to the cell.
+        combination: the swept values that affect this cell.
+        repeats: for an additional evaluation, the id of the cell with the same encoder and the first evaluation.
+        written: the values from the user's recipe file. `SettingFilter` fills in `written` and `unapplied`.
+        unapplied: the settings that do not apply to the cell's pretraining run, each with an error message.
+        imposed, table_recipe: for a recipe that is added to one of the paper's tables, the settings that are taken from
+            BYOL's cell, and that cell's recipe.
 
     """
 
@@ -104,12 +104,12 @@ class DeclaredCell:
 
 
 def is_before_training(cell: object) -> bool:
-    """Return whether a cell with this id evaluates an encoder from which trainings start, and so is no candidate."""
+    """Return whether a cell id denotes an encoder before training, which is excluded from model selection."""
     return cell == UNTRAINED_CELL or str(cell).startswith(BEFORE_PREFIX)
 
 
 def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
-    """Yield the cells as they are before the experiment's `set` and `grid`, and before BYOL's are repeated."""
+    """Yield the declared cells, before `set` and `grid` are applied and before custom rows are added."""
     entries = [(f"cells[{number}]", entry) for number, entry in enumerate(experiment.cells)]
     if not experiment.custom_cells:
         entries += [("methods", CellEntry(id=short_name(one), method=one)) for one in experiment.trained_methods]
@@ -139,7 +139,7 @@ def _check_entry(entry: CellEntry, table_seeds: int, where: str) -> None:
 
 
 def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combination: Mapping[str, Any]) -> DeclaredCell:
-    """Return the cell for one combination of an entry's own grid; `key` is the entry's place in the experiment."""
+    """Return the cell for one combination of an entry's grid. `key` locates the entry in the experiment file."""
     recipe = entry.recipe or experiment.recipe
     if not (recipe or entry.imported):
         recipe = DEFAULT_RECIPE
@@ -148,7 +148,7 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
     if entry.method and is_method_file(entry.method):
         method = read_method_settings(Path(entry.method))
         if fixed := method.fixed.keys() & {*entry.set, *combination} - {*method.unused}:
-            raise experiment.error(f"{key}.set.{min(fixed)}", f"follows from {method.file}, and cannot be set here")
+            raise experiment.error(f"{key}.set.{min(fixed)}", f"is fixed by {method.file} and cannot be set here")
     elif entry.method and entry.method != recipe:
         recipe = find_recipe(entry.method, recipe)
         recipe_key = f"{key}.method"
@@ -206,8 +206,8 @@ def vary_rows(
 ) -> list[DeclaredCell]:
     """Return a cell for each combination and row, followed by the rows that are not varied.
 
-    A cell is not repeated for a setting that has no effect on it, such as τ on SimCLR; `find_key` gives the key of a
-    cell's result, which tells. Raises ConfigError if no row has a setting.
+    A cell is not repeated for a setting that does not affect it, such as τ for SimCLR. This is detected by comparing
+    the run keys from `find_key`. Raises ConfigError for a setting that no row accepts.
     """
     known = [row.name for row in rows]
     if unknown := experiment.row_combinations.keys() - known:
@@ -238,7 +238,7 @@ def _repeat_row(
     combinations: Sequence[Combination],
     find_key: Callable[[DeclaredCell], str],
 ) -> list[DeclaredCell]:
-    """Return a row's cell for each combination; those that differ only in settings without effect give one cell."""
+    """Return one cell per combination, merging combinations that differ only in settings without effect."""
     keys: dict[str, str] = {}
 
     def find_key_of(combination: Combination) -> str:
@@ -262,9 +262,9 @@ def _repeat_row(
 def _keep_effective_values(
     combinations: Sequence[Combination], grid: Container[str], find_key: Callable[[Combination], str]
 ) -> list[Combination]:
-    """Return each combination without the settings that have no effect in it.
+    """Remove the settings that have no effect from each combination.
 
-    A setting of the grid may lack an effect for only some values of the others, as the temperature does where β is 0.
+    Whether a setting has an effect can depend on the other values: the temperature has no effect when β is 0.
     """
     kept = [dict(combination) for combination in combinations]
     for setting in reversed(combinations[0]):
@@ -280,19 +280,19 @@ def _keep_effective_values(
 
 
 def _has_no_effect(setting: str, combinations: Sequence[Combination], find_key: Callable[[Combination], str]) -> bool:
-    """Return whether a setting has several values, of which the first could replace all without changing a run."""
+    """Return whether a setting has several values, and replacing them by the first value changes no run key."""
     first = combinations[0][setting]
     others = [combination for combination in combinations if combination[setting] != first]
     try:
         return bool(others) and all(find_key(one) == find_key(one | {setting: first}) for one in others)
-    except ConfigError:  # paired values may fit only together; a wrong value is refused when its cell is built
+    except ConfigError:  # paired values may be valid only together; building the cell reports invalid values
         return False
 
 
 def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combination, count: int) -> str:
-    """Return an id such as `simclr-base_lr0.2`, whatever the other rows and the order of options are."""
+    """Return an id such as `simclr-base_lr0.2`, independent of the other rows and of the order of options."""
     has_fixed_values = count == 1 and not (experiment.grid or experiment.paired)
-    if has_fixed_values or not combination:  # a paper that cites a search's winner still compiles after more trials
+    if has_fixed_values or not combination:  # a stable id, so LaTeX that cites the best trial survives more trials
         return row.name
     ends = Counter(experiment.name_in_ids(setting).rpartition(".")[2] for setting in experiment.varied)
     values = {experiment.name_in_ids(setting): value for setting, value in combination.items()}
@@ -301,13 +301,13 @@ def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combinati
         end = setting.rpartition(".")[2]
         label = end if ends[end] == 1 else setting
         parts.append(label + short_name(value))
-    # the cells of the recipe that a sweep begins with are named by their values alone
+    # cells of the sweep's base recipe are named by their values only
     is_own_recipe = row.name == short_name(experiment.recipe) and row.recipe == experiment.recipe and not row.method
     return "-".join(parts if is_own_recipe else [row.name, *parts])
 
 
 def repeat_evaluations(experiment: Experiment, cells: Sequence[DeclaredCell]) -> list[DeclaredCell]:
-    """Return a cell such as `byol.knn_imagenet` for each further evaluation, and each cell that has the first."""
+    """Copy the cells that use the first evaluation for each additional evaluation, as in `byol.knn_imagenet`."""
     first, *further = experiment.evaluations
     repeated = []
     for evaluation, cell in itertools.product(further, cells):
@@ -325,7 +325,7 @@ def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: M
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
-    """Return a cell with the experiment's `set` and datasets; `data` spares a cell that names its own evaluation's."""
+    """Apply the experiment's `set` and datasets to a cell. `data` does not replace a cell's evaluation dataset."""
     overrides = {}
     if experiment.data:
         if "data.dataset" in (*experiment.set, *experiment.varied):
@@ -341,7 +341,7 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
 
 
 def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
-    """Return a cell with those of the typed values whose settings it has."""
+    """Apply the overrides that are relevant to this cell."""
     fitting = {name: stated for name, stated in overrides.items() if not _explain_lack(cell, name)}
     if "data.dataset" in overrides:  # an imported encoder is not trained on the dataset, but it is evaluated on it
         fitting["data.dataset"] = overrides["data.dataset"]
@@ -349,27 +349,27 @@ def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
 
 
 def _explain_lack(cell: DeclaredCell, setting: str) -> str:
-    """Return why a cell cannot take a setting that another might; empty if there is no such reason."""
+    """Return why a setting does not apply to this cell, or an empty string if it may apply."""
     if setting.startswith(EVALUATION_PREFIX):
         return f"evaluation '{NO_EVALUATION}' has no settings" if cell.evaluation_name == NO_EVALUATION else ""
     if cell.imported:
-        return f"imported encoders are not trained; settings of the evaluation begin with `{EVALUATION_PREFIX}`"
+        return f"imported encoders are not trained; evaluation settings start with `{EVALUATION_PREFIX}`"
     section, _, name = setting.rpartition(".")
     known = cell.method.settings if cell.method else {}
     if section == METHOD_SETTINGS_KEY and name not in known:
         return unknown_name_message(name, known)
     if cell.method and setting in cell.method.fixed and setting not in (*cell.changes, *cell.method.unused):
         own = f"; the method's own settings are {join_words(known)}" if known else ""
-        return f"follows from {cell.method.file}, and cannot be set here{own}"
+        return f"is fixed by {cell.method.file} and cannot be set here{own}"
     return ""
 
 
 def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
-    """Return all combinations of `grid` with `paired` and with those of `row`."""
+    """Return the product of `grid` with the `paired` values and the row's `row_combinations`."""
     if twice := experiment.paired.keys() & experiment.grid.keys():
         raise experiment.error(f"paired.{min(twice)}", "is also in grid; name it once")
     if twice := experiment.set.keys() & experiment.varied:
-        raise experiment.error(f"set.{min(twice)}", "also has several values; name it once")
+        raise experiment.error(f"set.{min(twice)}", "is also swept; either set it or sweep it")
     grid = {name: _parse_values(values, experiment, f"grid.{name}") for name, values in experiment.grid.items()}
 
     listed = [*_list_paired(experiment), *experiment.row_combinations.get(row, ())]
@@ -388,7 +388,7 @@ def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
 
 
 def _list_paired(experiment: Experiment) -> list[Combination]:
-    """Return the first values of all paired settings, their second values, and so on."""
+    """Zip the values of the paired settings into combinations."""
     paired = {name: _parse_values(values, experiment, f"paired.{name}") for name, values in experiment.paired.items()}
     if len({len(values) for values in paired.values()}) > 1:
         counts = ", ".join(f"{len(values)} of {setting}" for setting, values in paired.items())

@@ -1,7 +1,7 @@
-"""Repeat BYOL's cells in a table of the paper for each of the user's encoders and methods.
+"""Add the user's encoders and methods to one of the paper's tables, by copying BYOL's cells.
 
-A method's recipe changes BYOL's recipe, and a recipe file replaces it. What the table fixes or varies comes last, so
-its captions and labels hold.
+A method's recipe modifies BYOL's recipe, and a recipe file replaces it. The settings that the table fixes or varies
+take precedence, so that the table's caption and labels stay correct.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from harness.core.text import escape_controls
 from harness.specs.method_file import MethodFile
 from harness.specs.run_key import flatten_settings
 
-CUSTOM_PREFIX = "custom."  # stands before a row's name in the id of a cell, because the name may be `byol` or `simclr`
+CUSTOM_PREFIX = "custom."  # prefixes the row name in cell ids, because a custom row may be named `byol` or `simclr`
 _FIXED_BY_EVERY_TABLE = ("data.dataset", "data.split", "schedule.epochs")
-_UNCHANGED_VIEWS = "byol"  # the augmentations from which the rows of Table 17 remove something
+_UNCHANGED_VIEWS = "byol"  # the baseline augmentations of the ablations in Table 17
 
 
 @dataclass(frozen=True)
@@ -38,12 +38,12 @@ class CustomCell:
 
     Attributes:
         repeats: the id of BYOL's cell.
-        row, label: the name of the imported encoder or of the method, and what the user calls it.
-        column: what tells the cell from others of the same evaluation, such as `dtd`; may be empty.
-        is_cheapest: whether no other evaluation of the table is cheaper.
+        row, label: the name of the imported encoder or method, and its display name.
+        column: distinguishes cells with the same evaluation, such as `dtd`; may be empty.
+        is_cheapest: whether the cell uses the table's cheapest evaluation.
         method: the custom method with which the encoder is trained, if there is one.
-        recipe: the values in which the recipe of the row differs from BYOL's.
-        overruled: the settings of that recipe for which the table keeps its own values.
+        recipe: the values in which the row's recipe differs from BYOL's.
+        overruled: the settings of the row's recipe that the table overrides.
 
     """
 
@@ -63,7 +63,7 @@ class CustomCell:
 
 @dataclass(frozen=True)
 class _CustomRow:
-    """An encoder or a method of the user's, as it was named; `CustomCell` and `DeclaredCell` explain the attributes."""
+    """An encoder or method that the user adds. See `CustomCell` and `DeclaredCell` for the attributes."""
 
     reference: str
     title: str
@@ -75,7 +75,7 @@ class _CustomRow:
 
 
 def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Iterator[tuple[DeclaredCell, CustomCell]]:
-    """Yield the cells of the custom rows, the cheapest first; a built-in method that the table has gets none."""
+    """Yield the cells of the custom rows, cheapest first. Skip built-in methods that are already in the table."""
     rows = _list_custom_rows(experiment, cells)
     names = set()
     for rank, (pattern, new_id) in enumerate(experiment.custom_cells.items()):
@@ -137,7 +137,7 @@ def _describe_recipe_row(row: _CustomRow, fixed: tuple[str, ...], experiment: Ex
 
 
 def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) -> DeclaredCell:
-    """Return one of BYOL's cells with the encoder or the method of a row in BYOL's place."""
+    """Return a copy of a BYOL cell that uses the custom row's encoder or method."""
     if row.is_imported:
         of_evaluation = {key: one for key, one in cell.changes.items() if key.startswith(EVALUATION_PREFIX)}
         return replace(cell, imported=row.reference, changes=of_evaluation)
@@ -159,13 +159,13 @@ def list_cells_of(method: str, cells: Iterable[DeclaredCell]) -> list[str]:
 
 
 def find_own_encoder(recipe: Mapping[str, Any]) -> str:
-    """Return the encoder that the recipe of a custom row names; empty if it trains the table's."""
+    """Return the encoder that a custom row's recipe sets, or an empty string if it uses the table's encoder."""
     encoder = str(recipe.get("model.weights") or recipe.get("model.encoder", ""))
     return escape_controls(short_name(encoder) if is_file_name(encoder) else encoder)
 
 
 def _fit_changes(cell: DeclaredCell, recipe: Mapping[str, Any], where: str) -> Layer:
-    """Return the changes of BYOL's cell for a row with another recipe, which is named at the place `where`."""
+    """Adapt the changes of a BYOL cell to a custom row's recipe. `where` is the origin of the recipe."""
     changes = dict(cell.changes)
     if find_own_encoder(recipe):  # depths and widths describe the paper's ResNets
         changes = {name: change for name, change in changes.items() if not name.startswith("model.")}
@@ -175,10 +175,10 @@ def _fit_changes(cell: DeclaredCell, recipe: Mapping[str, Any], where: str) -> L
 
 
 def _ablate_views(ablation: Stated, recipe: Mapping[str, Any], where: str) -> Iterator[tuple[str, Any]]:
-    """Yield the settings that change the method's own views as the file that `ablation` names changes BYOL's.
+    """Yield the settings that apply an ablation of BYOL's augmentations to the method's augmentations.
 
-    The views of the file would also replace the method's crops, and a row would differ from the baseline in more than
-    its label says. A change of both views applies to all further views too; a change of the second only to this one.
+    Using the ablation's views file directly would also replace the method's crops, so the row would change more than
+    its label says. An ablation of both main views also applies to any additional views.
     """
     named = recipe.get(VIEWS, _UNCHANGED_VIEWS)
     if str(named).endswith(".py"):

@@ -1,8 +1,8 @@
-"""Describe imported encoders in files, and put their content in place of `model.encoder` and `model.weights`.
+"""Read and write the descriptions of imported encoders, and resolve `model.encoder` and `model.weights`.
 
-An encoder that the user has named is described in experiments/imported. All others are described in HARNESS_HOME, under
-the name of their file or model. If another encoder has this name, a hash is added, so that no name changes its meaning.
-A later version of the same file is `NAME@HASH`, which tables and macros call NAME too.
+Encoders imported with `--as NAME` are described in experiments/imported. Other encoders are described in HARNESS_HOME,
+under their file or model name. If that name is taken, a hash is appended, so a name always refers to the same encoder.
+A later version of the same file is called `NAME@HASH`, but still appears as NAME in tables and LaTeX macros.
 """
 
 from __future__ import annotations
@@ -48,11 +48,10 @@ class EncoderDescription:
     """An imported encoder.
 
     Attributes:
-        image_size: the side in pixels of the images that it was made for.
-        source: facts about its files: `file`, `origin`, `sha256`, `word`, the reference that named them, and
-            their absolute `path`. For the encoder of one of our runs, `file` is the run key, and a snapshot also has
-            its `epoch`.
-        title: what tables call it.
+        image_size: the input size that the encoder expects, in pixels.
+        source: where the encoder came from: `file`, `origin`, `sha256`, `word` (the reference as the user gave it) and
+            the absolute `path`. For an encoder trained here, `file` is the run key; a snapshot also has `epoch`.
+        title: the name shown in tables.
 
     """
 
@@ -63,7 +62,7 @@ class EncoderDescription:
 
 
 def read_description(name: str, where: str | None = None) -> EncoderDescription:
-    """Read the description of an imported encoder; `where` is the place that names it."""
+    """Read the description of an imported encoder. `where` is the origin of the name, for error messages."""
     document = read_experiment_file("imported", name, where)
     settings = {"kind": "imported", **document.data}
     size = settings.pop("pretraining_size", None)
@@ -86,30 +85,30 @@ def find_image_size(spec: ImportedEncoderSpec) -> int | None:
 
 
 def check_name(name: str) -> None:
-    """Raise ConfigError if a name cannot be that of a file, or a part of a cell's id."""
+    """Raise ConfigError if a name is not valid in file names and cell ids."""
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
 
 
 def check_name_is_free(name: str, spec: ImportedEncoderSpec, image_size: int) -> None:
-    """Raise ConfigError if a name is invalid, or is that of another encoder."""
+    """Raise ConfigError if a name is invalid or belongs to another encoder."""
     check_name(name)
     path = folder_for_kind("imported") / f"{name}.yaml"
     if path.exists() and read_description(name).spec != spec:
         raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
     claim = _claim_path(name)
     if claim.exists() and json.loads(claim.read_bytes()) != _hash_content(spec, image_size):
-        raise ConfigError(f"--as {name}: this already names another encoder in the home", "choose another name")
+        raise ConfigError(f"--as {name}: already names another encoder in HARNESS_HOME", "choose another name")
 
 
 def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: int, source: Mapping[str, str]) -> Path:
-    """Describe an encoder under the user's name, or else under the name of its file or model."""
+    """Write an encoder's description under `name`, which defaults to the file or model name."""
     if name is None:
         path = unnamed_encoders_folder() / f"{_name_version(source['word'], spec, image_size)}.yaml"
     else:
         path = folder_for_kind("imported") / f"{name}.yaml"
     settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
-    if os.path.exists(source["word"]):  # a change of the file is noticed from any working folder
+    if os.path.exists(source["word"]):  # the absolute path lets us detect changes from any working directory
         source = {**source, "path": os.path.abspath(source["word"])}
     described = settings | {"pretraining_size": image_size, "source": dict(source)}
     heading = (
@@ -117,12 +116,12 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
     )
     if not path.exists() or read_yaml(path).data != described:
         text = f"{heading}\n{yaml.safe_dump(described, sort_keys=False)}"
-        write_user_file(path, text.encode(), "work in a folder, and with a HARNESS_HOME, that you can write to")
+        write_user_file(path, text.encode(), "use a writable working directory and HARNESS_HOME")
     return path
 
 
 def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
-    """Return the name that a file or model got at its first import, with a hash if it gives another encoder now."""
+    """Return the name from the first import of a file or model, with a hash if the encoder has changed since."""
     origin = os.path.abspath(reference) if os.path.exists(reference) else reference
     name_file = unnamed_encoders_folder() / "origins" / hashlib.sha256(os.fsencode(origin)).hexdigest()[:32]
     first = name_file.read_text(encoding="utf-8") if name_file.is_file() else ""
@@ -137,7 +136,7 @@ def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) ->
 
 
 def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
-    """Return the last part of a reference as a name, with a hash if another encoder was first to get this name."""
+    """Reserve the last part of a reference as the encoder's name, and append a hash if that name is taken."""
     stem = FILE_ENDINGS.sub("", Path(reference).name)
     stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", stem).strip("_.+-")[:40] or "encoder"
     content = _hash_content(spec, image_size)
@@ -155,7 +154,7 @@ def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> s
 
 
 def _claim_path(name: str) -> Path:
-    """Return the file that says which encoder has got a name of the home."""
+    """Return the file in the results directory that records which encoder owns a name."""
     return unnamed_encoders_folder() / "names" / f"{name}.json"
 
 
@@ -164,10 +163,10 @@ def _hash_content(spec: ImportedEncoderSpec, image_size: int) -> str:
 
 
 def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
-    """Let a recipe calibrate the batch norms of given weights, unless it says otherwise.
+    """Enable `model.calibrate_norms` unless the recipe sets it.
 
-    The default of the spec's field has to stay False, because the keys of finished runs depend on it. Without given
-    weights, the spec drops this setting.
+    The default of the spec's field must stay False, because existing run keys depend on it. Without pretrained weights,
+    the canonical spec drops this setting.
     """
     if config.has(ENCODER) and not config.has(CALIBRATE_NORMS):
         config.add(CALIBRATE_NORMS, True)
@@ -175,15 +174,15 @@ def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
 
 
 def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
-    """Return a recipe whose backbone is identified by content; `changes` are the values that its cell has named."""
-    if not (config.has(ENCODER) and config.has(WEIGHTS)):  # the later check of all settings reports this
+    """Replace references to a backbone by its spec. `changes` are the values that the cell sets explicitly."""
+    if not (config.has(ENCODER) and config.has(WEIGHTS)):  # validation reports this later
         return config
     reference = config.get(ENCODER)
     weights = config.get(WEIGHTS)
     if weights is None and reference in ENCODER_NAMES:
         return config
     config = config.copy()
-    for name, usual in BACKBONE_INITIALISATION.items():  # a recipe or profile chooses these for our ResNets
+    for name, usual in BACKBONE_INITIALISATION.items():  # recipes and profiles set these for the built-in ResNets
         if f"model.{name}" not in changes:
             config.set(f"model.{name}", usual, config.where(ENCODER))
     if weights is not None:
@@ -195,13 +194,13 @@ def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
         where = config.where(ENCODER)
         config.set(DEFINITION, to_json_value(named), where)
         _imply_architecture(config, changes, named, str(reference), where)
-    elif isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # what follows the dot only names weights
+    elif isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # the tag after the dot selects weights
         config.set(ENCODER, reference.partition(".")[0], config.where(ENCODER))
     return config
 
 
 def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
-    """Return whether no cell starts from the encoder that the table's common settings describe, but from backbones."""
+    """Return whether every cell replaces the table's common encoder by a custom backbone."""
 
     def has_custom_backbone(cell: DeclaredCell) -> bool:
         own = (cell.find_value(name) for name in (ENCODER, WEIGHTS) if name not in experiment.set)
@@ -213,7 +212,7 @@ def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bo
 def list_varied_weights(
     experiment: Experiment, cells: Sequence[DeclaredCell], untrained: DeclaredCell
 ) -> list[DeclaredCell]:
-    """Return a copy of the cell `untrained` for each of the weights that only some cells continue from."""
+    """Return a copy of the `untrained` cell for each set of initial weights that only some cells use."""
     before: dict[str, DeclaredCell] = {}
     for cell in cells:
         weights = cell.overrides.get(WEIGHTS) or cell.changes.get(WEIGHTS)
@@ -232,7 +231,7 @@ def _imply_architecture(
     reference: str,
     where: str,
 ) -> None:
-    """Give a recipe the architecture of an import; raise ConfigError if its cell has named another one."""
+    """Set the recipe's architecture from an imported encoder. Raise ConfigError if the cell contradicts it."""
     implied: dict[str, object] = {ENCODER: imported.encoder, "model.width": imported.width}
     if imported.has_feature_maps:
         implied["model.norm"] = imported.norm
@@ -244,14 +243,14 @@ def _imply_architecture(
 
 
 def _read_named_import(reference: object) -> ImportedEncoderSpec | None:
-    """Return the import that a value of `model.encoder` names; None if it names none."""
+    """Return the imported encoder that a value of `model.encoder` refers to, or None."""
     name = str(reference).removeprefix(IMPORT_PREFIX)
     is_described = name.endswith(".yaml") or name in experiment_file_names("imported")
     return read_description(name).spec if reference not in ENCODER_NAMES and is_described else None
 
 
 def _agrees(named: object, implied: object, imported: ImportedEncoderSpec) -> bool:
-    """Return whether a named architecture, width or norm is that of an import."""
+    """Return whether a requested architecture, width or norm matches an imported encoder."""
     if other := _read_named_import(named):
         return (other.architecture, other.definition_sha256) == (imported.architecture, imported.definition_sha256)
     return str(implied) == str(named).removeprefix(TIMM_PREFIX).partition(".")[0]

@@ -1,6 +1,6 @@
 """Derive an experiment's runs from its recipes, the changes of each cell, and a profile.
 
-How the runs differ from the paper's is found afterwards, by comparing their specs.
+Deviations from the paper are found afterwards, by comparing each spec with the spec at the paper's scale.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 from harness.specs.style import ViewStyle
 
-RECIPE_FOR_IMPORTED = "byol_r50_1000ep"  # its image size is that of the protocol, if a table names no recipe
+RECIPE_FOR_IMPORTED = "byol_r50_1000ep"  # provides the protocol's image size if a table has no recipe
 Differences = tuple[ReplacedSetting, ...]
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ T = TypeVar("T")
 def expand_experiment(
     experiment: Experiment, profile: str, cell: str | None = None, also: Collection[int] = ()
 ) -> ExpandedTable:
-    """Return the runs of an experiment, or of one `cell`, at the scale of a profile; `also` are further seeds."""
+    """Return the runs of an experiment, or of one `cell`, with a profile. `also` lists additional seeds."""
     stops_early = experiment.search is not None and experiment.search.stop_early
     experiment = experiment.as_sweep()
     rules = Profile.read(profile)
@@ -91,7 +91,7 @@ def expand_experiment(
     refuse_inactive_settings(all_cells, builder.reader, rules)
     note = profile_file.notes.get(experiment.table, "") if experiment.is_packaged else ""
     if experiment.values == "recipe":
-        note = "The profile changes no setting of these runs."
+        note = "The profile does not affect these runs."
     return ExpandedTable(
         experiment=experiment,
         profile=profile,
@@ -112,7 +112,7 @@ def expand_experiment(
 def expand_table(
     table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
 ) -> ExpandedTable:
-    """Return the runs of the paper's table or the saved experiment with a name, for a number of seeds."""
+    """Look up a built-in table or a saved experiment by name, and return its runs."""
     return expand_experiment(replace(find_experiment(table), seed_count=seeds), profile, cell, also)
 
 
@@ -134,7 +134,7 @@ def _join_result_keys(experiment: Experiment, builder: SpecBuilder, cell: Declar
 def _list_starting_points(
     experiment: Experiment, cells: Sequence[DeclaredCell], builder: SpecBuilder, wants_untrained: bool
 ) -> list[DeclaredCell]:
-    """Return cells that evaluate the encoders from which the trainings start: given weights, or random ones."""
+    """Return the cells that evaluate the encoders before training, with pretrained or random weights."""
     trained = [cell for cell in cells if not cell.imported]
     if not trained or any(cell.untrained for cell in cells):
         return []
@@ -151,10 +151,10 @@ def _list_starting_points(
         untrained=True,
     )
     if method := model.method:
-        # The common settings were chosen for its recipe, but only the experiment's weights make this the row `Before`.
+        # Keep the method, because the overrides assume its recipe. Only the experiment's weights make a `Before` row.
         untrained = replace(untrained, method=method, changes={WEIGHTS: Stated(None, method.where)})
     untrained = apply_fixed_values(experiment, untrained)
-    # these may be valid only together with the values of a grid, which this cell has not
+    # training settings may be valid only together with grid values, which this cell does not have
     overrides = {name: stated for name, stated in untrained.overrides.items() if not name.startswith(TRAINING_SETTINGS)}
     untrained = replace(untrained, overrides=overrides)
     before = list_varied_weights(experiment, cells, untrained) if WEIGHTS in experiment.varied else []
@@ -171,7 +171,7 @@ def _list_starting_points(
 
 
 def _varies_evaluation_dataset(experiment: Experiment) -> bool:
-    """Return whether evaluations follow a grid of pretraining datasets, so that no single untrained baseline fits."""
+    """Return whether the evaluation dataset varies with the grid, so that there is no single untrained baseline."""
     is_fixed = experiment.evaluate_on or EVALUATION_PREFIX + DATASET in experiment.set or experiment.config_version == 1
     return DATASET in experiment.varied and not is_fixed
 
@@ -236,9 +236,9 @@ def _training_as_evaluation(encoder: EncoderSpec, cell: DeclaredCell) -> RunSpec
 
 
 class ImageSizes(NamedTuple):
-    """The side in pixels of an encoder's images, at the paper's scale and at the profile's scale.
+    """An encoder's image size in pixels, at the paper's scale and at the profile's scale.
 
-    `is_imported` says that `here` came with the encoder, and replaces the sizes in evaluations and profiles too.
+    If `is_imported`, `here` comes from the encoder and overrides the image sizes of evaluations and profiles.
     """
 
     paper: int
@@ -247,7 +247,7 @@ class ImageSizes(NamedTuple):
 
 
 class CellEncoder(NamedTuple):
-    """An encoder with seed 0, and the sizes and style that its evaluations follow; see also `CellReplicate`."""
+    """An encoder with seed 0, and the sizes and style that its evaluations inherit; see also `CellReplicate`."""
 
     spec: EncoderSpec
     image_sizes: ImageSizes
@@ -258,7 +258,7 @@ class CellEncoder(NamedTuple):
 
 
 class CellEvaluation(NamedTuple):
-    """An evaluation that does not name its encoder yet; `CellReplicate` explains the other attributes."""
+    """An evaluation that is not yet bound to an encoder. See `CellReplicate` for the other attributes."""
 
     config: EvaluationConfig | None = None
     protocol_size: int | None = None
@@ -271,8 +271,8 @@ class SpecBuilder:
     """Builds the specs of the cells of one experiment.
 
     Attributes:
-        has_protocol: whether the cells stand for published ones, and so are compared with them.
-        is_custom: whether the notes list what the profile has converted.
+        has_protocol: whether the cells reproduce published results, so that deviations must be reported.
+        is_custom: whether the experiment is custom, so that its notes list the values that the profile scaled down.
         filter: removes the settings that a cell cannot apply, before its specs are built.
 
     """
@@ -304,16 +304,16 @@ class SpecBuilder:
             check_learning_rate(layers)
             replaced, converted = self._compare(layers, paper, spec)
             return CellEncoder(spec, sizes, spec.style, sizes.here, replaced, converted)
-        if spec.model.weights is not None:  # the encoder before its training, evaluated exactly as it is afterwards
+        if spec.model.weights is not None:  # evaluate the initial weights with the same protocol as the trained ones
             return CellEncoder(spec.model.weights, sizes, spec.style)
         untrained = _before_training(spec)
-        # the pretrained cells report another normalisation; this cell must not be named as the only one that has it
+        # the pretrained cells already report a changed normalisation, so do not attribute it to this cell alone
         paper = replace(paper, data=replace(paper.data, mean=spec.data.mean, std=spec.data.std))
         replaced, _ = self._compare(layers, _before_training(paper), untrained)
         return CellEncoder(untrained, sizes, spec.style, replaced=replaced)
 
     def is_unscaled(self, cell: DeclaredCell) -> bool:
-        """Return whether a cell trains a complete recipe of the user's, at a profile that would scale one of ours."""
+        """Return whether a cell uses a standalone custom recipe with a profile that scales down built-in recipes."""
         if cell.imported or cell.untrained or not is_file_name(cell.recipe):
             return False
         layers = self.reader.read_pretraining(cell)
@@ -323,7 +323,7 @@ class SpecBuilder:
         """Return the evaluation of a cell, with its method's linear probe."""
         layers = self.reader.read_evaluation(cell)
         key = cell.evaluation_name, sizes, style, repr((layers.literal_parts, layers.cell, layers.overrides))
-        if key not in self._usual_evaluations:  # most cells of a table share it
+        if key not in self._usual_evaluations:  # most cells of a table share one evaluation
             self._usual_evaluations[key] = self._build_evaluation(replace(layers, probe={}), sizes, style)
         usual = self._usual_evaluations[key]
         if not layers.probe:
@@ -345,9 +345,9 @@ class SpecBuilder:
         return CellEvaluation(config, protocol_size, replaced, converted)
 
     def _resolve_as_stated(self, resolve: Callable[[Layers, Profile], T], layers: Layers) -> T:
-        """Return a spec at the paper's scale, where no profile hides a wrong value by replacing it."""
+        """Return a spec at the paper's scale, so that the profile cannot hide an invalid value by replacing it."""
         if layers.literal_parts:
-            with suppress(ConfigError):  # like overrides, these values may fit only the profile's scale
+            with suppress(ConfigError):  # like overrides, these values may be valid only at the profile's scale
                 return resolve(replace(layers, overrides={}), PAPER_SCALE)
         try:
             return resolve(replace(layers, literal_parts=(), overrides={}), PAPER_SCALE)
@@ -359,7 +359,7 @@ class SpecBuilder:
     def _compare(
         self, layers: Layers, paper: object, here: object, prefix: str = ""
     ) -> tuple[Differences, Differences]:
-        """Return how a spec differs from the paper's, and which stated values the profile has converted."""
+        """Return the deviations from the paper's spec, and the values that the profile scaled down."""
         if paper == here and not self.is_custom:
             return (), ()
         stated, rules, _ = fold_layers(layers, self.profile)
@@ -369,7 +369,7 @@ class SpecBuilder:
             return replaced, ()
 
         used = dict(flatten_settings(to_json_value(here)))
-        used["precision"] = getattr(here, "precision", None)  # float32 is neutral, so a spec does not state it
+        used["precision"] = getattr(here, "precision", None)  # the JSON form omits the default, float32
         converted = []
         for key, value in stated.flatten().items():
             if key in rules and used.get(key) not in (None, value):

@@ -22,7 +22,7 @@ from harness.specs.metrics import validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 
-_MOST_CONVERSIONS = 4  # of one setting in a note
+_MOST_CONVERSIONS = 4  # the maximum number of replaced values that a note lists per setting
 _SCALE_SETTINGS = ("data.dataset", "data.image_size", "model.encoder", "schedule.epochs", "schedule.batch_size")
 
 
@@ -30,8 +30,8 @@ _SCALE_SETTINGS = ("data.dataset", "data.image_size", "model.encoder", "schedule
 class ReplacedSetting:
     """A setting that a profile has changed: its dotted name, the paper's value, and the profile's value.
 
-    `tuned` means that the profile sets this value only for certain cells. `is_own` means that the replaced
-    value was the user's, from a method's recipe or a cell, and not from one of our files.
+    `tuned` means that the profile sets this value only for certain cells. `is_own` means that the replaced value came
+    from the user's method or cell rather than from a built-in file.
     """
 
     setting: str
@@ -49,14 +49,14 @@ class CellReplicate:
 
     Attributes:
         seed: the seed of the encoder, or the seed of the evaluation in a table with `seeds_of: evaluation`.
-        evaluation: the evaluation, or the training itself if the cell only shows metrics of the training.
-        evaluation_config: the evaluation without the key of its encoder; None if there is only a training.
+        evaluation: the evaluation run, or the pretraining run if the cell only shows training metrics.
+        evaluation_config: the evaluation settings without the encoder's run key; None if there is no evaluation.
         replaced: the settings of encoder and evaluation that differ from the published protocol.
         converted: in a custom experiment, the values in its files that the profile has replaced.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
         pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
-        protocol_size: the image size of the evaluation in the paper, if that of the encoder replaces it.
-        custom_probe: the settings in which the method's linear probe differs from BYOL's at this profile.
+        protocol_size: the paper's evaluation image size, if the encoder's image size replaces it.
+        custom_probe: the settings in which the method's linear probe differs from BYOL's with this profile.
 
     """
 
@@ -77,25 +77,25 @@ class CellReplicate:
 
     @property
     def test_metric(self) -> str:
-        """Return the main metric of the evaluation; empty if there is only a training."""
+        """Return the main metric of the evaluation, or an empty string if there is no evaluation."""
         config = self.evaluation_config
         return f"{config.evaluation}.{config.main_score}" if config else ""
 
     @property
     def validation_metric(self) -> str:
-        """Return the same metric on the validation split; empty if the evaluation has none."""
+        """Return the main metric on the validation split, or an empty string if there is none."""
         config = self.evaluation_config
         return validation_name(self.test_metric) if config and config.has_validation else ""
 
     @property
     def at_paper_scale(self) -> bool:
-        """Return whether settings and data are the paper's, so that the result is comparable with its number."""
+        """Return whether the settings and data match the paper, so that the results are comparable."""
         used = [spec.data for spec in (self.pretraining, self.evaluation) if spec]
         return not (self.replaced or any(describe_copy_difference(data.dataset, data.split_id) for data in used))
 
     @property
     def pretraining(self) -> PretrainSpec | None:
-        """Return the training of the encoder that is evaluated; None if the encoder is untrained or imported."""
+        """Return the encoder's pretraining spec, or None if the encoder is untrained or imported."""
         return self.encoder if isinstance(self.encoder, PretrainSpec) else None
 
     @property
@@ -111,7 +111,7 @@ class CellReplicate:
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """Return the keys of the cell's runs without repetitions, in the order in which the runs are executed."""
+        """Return the cell's distinct run keys, in dependency order."""
         candidates = self.evaluation.needs if self.candidates else ()
         return tuple(dict.fromkeys((self.encoder_key, *candidates, self.evaluation_key)))
 
@@ -130,14 +130,14 @@ class ExpandedTable:
         cells: the ids of the cells in the order of the table's file. The cell `untrained`, which a profile can add, is
             last.
         seeds_declared: the largest number of seeds that any cell declares.
-        rows: the ids of the rows before any grid repeats them, in the order in which they were named.
+        rows: the row ids before the grid is applied, in declaration order.
         declared: the declaration of each cell, by its id.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
-        note: what the profile says about this table; usually nothing.
-        custom_cells: the cells that repeat BYOL's with the user's methods and encoders.
-        stops_early: whether these are the trials of a search that gives poor ones up.
-        unscaled_cells: the cells that train a complete recipe of the user's, although the profile is a smaller one.
-        paper_names: what the layout of a paper's table calls its cells, once `add_paper_names` has read it.
+        note: the profile's note on this table, usually empty.
+        custom_cells: the copies of BYOL's cells for the user's methods and encoders.
+        stops_early: whether the cells are the trials of a search with early stopping.
+        unscaled_cells: the cells with a standalone custom recipe, which the profile does not scale down.
+        paper_names: the cell names from the layout of a built-in table, filled in by `add_paper_names`.
 
     """
 
@@ -176,18 +176,18 @@ class ExpandedTable:
 
     @cached_property
     def row_values(self) -> dict[str, dict[str, SettingLabel]]:
-        """Return the method and the varied values of each cell, except for the encoders before their training."""
+        """Return the method and the swept values of each cell, except for the baselines before training."""
         cells = [self.declared[cell] for cell in self.cell_settings]
         return read_row_values(self.experiment, cells, self.cell_settings, self.paper_names)
 
     @cached_property
     def evaluations(self) -> dict[str, EvaluationConfig | None]:
-        """Return the settings of each evaluation in one of its cells, by the name of its file."""
+        """Return a representative config of each evaluation, by file name."""
         return {self.declared[one.cell].evaluation_name: one.evaluation_config for one in self.replicates}
 
     @cached_property
     def row_names(self) -> dict[str, str]:
-        """Return what messages call the cells that no paper has named."""
+        """Return display names for the cells that have no name in a paper."""
         if self.experiment.table and not self.experiment.varied and len(self.experiment.evaluations) == 1:
             return {name: cell.title for name, cell in self.custom_cells.items()}
         return self.name_all_cells()
@@ -198,7 +198,7 @@ class ExpandedTable:
         return name_cells(self.experiment, cells, self.row_values, self.evaluations)
 
     def group_cells_by_row(self) -> list[list[str]]:
-        """Return the ids of the varied cells that have the first evaluation, with a list for each row."""
+        """Return the ids of the swept cells that use the first evaluation, grouped by row."""
         groups: dict[str, list[str]] = {}
         for cell in self.declared.values():
             if cell.trial and not cell.repeats:
@@ -207,9 +207,9 @@ class ExpandedTable:
 
     @cached_property
     def snapshot_groups(self) -> list[list[str]]:
-        """Return the ids of the cells that give snapshots of one run the same evaluation, with a list for each run.
+        """Return the ids of the cells that evaluate snapshots, grouped by pretraining run and evaluation.
 
-        The final encoder of the run belongs to its group. Cells that repeat others with a further evaluation do not.
+        A group includes the run's final encoder. Cells of additional evaluations are excluded.
         """
         groups: dict[tuple[str, ...], list[str]] = {}
         runs_with_snapshots = set()
@@ -230,22 +230,22 @@ class ExpandedTable:
         return bool(self.experiment.varied or self.snapshot_groups)
 
     def group_rivals(self) -> list[list[str]]:
-        """Return the lists of cells of which only the best on the validation split may show its test result."""
+        """Return the groups of cells in which only the cell with the best validation score shows its test result."""
         snapshots = set().union(*self.snapshot_groups)
         return [*self.snapshot_groups, *(cells for cells in self.group_cells_by_row() if snapshots.isdisjoint(cells))]
 
     def list_snapshot_epochs(self, spec: PretrainSpec) -> range:
-        """Return the epochs after which a run keeps its encoder, besides the last."""
+        """Return the epochs after which a run saves a snapshot of its encoder, excluding the last epoch."""
         every = self.experiment.snapshot_every
         return range(every, spec.schedule.epochs, every) if every else range(0)
 
     def runs(self) -> dict[str, RunSpec]:
-        """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
+        """Return the table's runs by key: first all pretraining runs, then the evaluation runs of each cell.
 
-        Each run comes after the runs on which it depends. The best of several candidates is chosen before those of the
-        next cell are trained, so that only a few of their networks are on disk at the same time.
+        Each run comes after its dependencies. A cell's best candidate is selected before the next cell's candidates are
+        trained, so that only a few networks are on disk at a time.
 
-        Imported and untrained encoders are not included, because nothing is executed for them.
+        Imported and untrained encoders are not included, because there is nothing to run for them.
         """
         pretrainings: dict[str, RunSpec] = {}
         evaluations: dict[str, RunSpec] = {}
@@ -260,12 +260,12 @@ class ExpandedTable:
         return pretrainings | evaluations
 
     def with_cells(self, cells: Collection[str]) -> ExpandedTable:
-        """Return the table without all other cells."""
+        """Return the table restricted to the given cells."""
         replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
         return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
 
     def with_first_seeds(self, count: int) -> ExpandedTable:
-        """Return the table without its later seeds."""
+        """Return the table restricted to its first `count` seeds."""
         seeds = self.seeds[:count]
         replicates = tuple(replicate for replicate in self.replicates if replicate.seed in seeds)
         return replace(self, seeds=seeds, replicates=replicates)
@@ -275,7 +275,7 @@ class ExpandedTable:
 
 
 def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence[CellReplicate]) -> str:
-    """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
+    """Return a summary such as `40 epochs on digits`, followed by the evaluation datasets if they differ."""
     epochs = sorted({encoder.schedule.epochs for encoder in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]} epochs" if len(epochs) > 1 else pluralize(epochs[0], "epoch")
     datasets = dict.fromkeys(encoder.data.dataset for encoder in pretrainings)
@@ -287,9 +287,9 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
 
 
 def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> list[str]:
-    """Return a sentence on the values in the files of a custom experiment that the profile has replaced, if any.
+    """Return a sentence that lists the values of a custom experiment that the profile replaces, if any.
 
-    A brief one names only the settings that tell the scale, and those that the user's methods and cells state.
+    With `brief`, list only the main scale settings and the settings from the user's methods and cells.
     """
     by_setting: dict[str, list[str]] = {}
     named = set(_SCALE_SETTINGS)
@@ -308,12 +308,12 @@ def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> li
             part += " and so on"
         parts.append(part)
     if rest := len(by_setting) - len(parts):
-        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')}, as the table's notes will say")
-    return [f"The profile {expansion.profile} replaces {'; '.join(parts)}."] if parts else []
+        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')} (see the table's notes)")
+    return [f"The {expansion.profile} profile replaces {'; '.join(parts)}."] if parts else []
 
 
 def describe_methods(expansion: ExpandedTable) -> list[str]:
-    """Return a line for each custom method with a note, or with another linear probe than BYOL's at this profile."""
+    """Return a line for each custom method that has a note, or whose linear probe differs from BYOL's."""
     methods: dict[str, MethodFile] = {}
     by_file: dict[str, list[CellReplicate]] = {}
     for one in expansion.replicates:
@@ -329,7 +329,7 @@ def describe_methods(expansion: ExpandedTable) -> list[str]:
         if note := method.note.removesuffix("."):
             parts.append(note)
         if probe := _describe_probe(by_file[file]):
-            parts.append(f"its own linear probe ({probe})")
+            parts.append(f"custom linear probe ({probe})")
         if parts:
             lines.append(escape_controls(f"{name}: {'; '.join(parts)}."))
     return lines
@@ -359,7 +359,7 @@ def _label_row(expansion: ExpandedTable, cell: str) -> str:
 
 
 def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
-    """Return the settings in which a method's linear probe differs from BYOL's; of a list, only its range."""
+    """Describe how a method's linear probe differs from BYOL's. Lists are shown as ranges."""
     parts = []
     for replicate in replicates:
         for changed in replicate.custom_probe:
@@ -371,9 +371,9 @@ def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
 
 
 def describe_size_differences(expansion: ExpandedTable) -> list[str]:
-    """Return a sentence for each image size of evaluations that is not that of the pretraining, or of the protocol.
+    """Return a sentence for each evaluation image size that differs from pretraining or from the protocol.
 
-    Segmentation, detection and depth are left out: they have no single image size, and never that of a pretraining.
+    Segmentation, detection and depth are skipped: they have no single image size, and never use the pretraining size.
     """
     names_by_difference: dict[str, list[str]] = {}
     pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
@@ -386,7 +386,7 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         trained = replicate.pretraining_size
         evaluated = _evaluated_size(replicate)
         if trained and evaluated and trained != evaluated:
-            # a checkpoint often does not state its size, which is then assumed at the import
+            # checkpoints often do not record their image size, so the import has to assume one
             origin = "Imported for" if replicate.encoder.is_imported else "Pretrained at"
             difference = f"{origin} {trained} px, but evaluated at {evaluated} px"
             names_by_difference.setdefault(difference, []).append(name)
@@ -402,7 +402,7 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
 
 
 def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield the image size of each encoder before its training, unless all pretrained ones share it for this metric."""
+    """Yield a sentence for each baseline before training whose image size differs from the trained encoders'."""
     cells = {one.cell: one for one in expansion.replicates if _evaluated_size(one) is not None}
     for cell, untrained in cells.items():
         if not (is_before_training(cell) or isinstance(untrained.encoder, UntrainedEncoderSpec)):
@@ -417,7 +417,7 @@ def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
 
 
 def _evaluated_size(replicate: CellReplicate) -> Any:
-    """Return the side in pixels of the images of the evaluation; None if they have no single size."""
+    """Return the evaluation's image size in pixels, or None if it has no single size."""
     return getattr(replicate.evaluation.data, "image_size", None)
 
 

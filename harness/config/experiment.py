@@ -1,4 +1,4 @@
-"""An experiment: which runs a table needs. A paper's table, a sweep and a search are all this one value."""
+"""Define `Experiment`, which declares the runs of a table. Built-in tables, sweeps and searches all use it."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ DEFAULT_EVALUATION = "linear_imagenet"
 DEFAULT_RECIPE = USUAL_RECIPES["byol"]
 DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
-# these keys change no run key, and no name
+# these keys affect neither run keys nor the experiment's name
 DISPLAY_KEYS = ("baseline", "differences", "plus_minus", "matrix", "wide", "snapshot_every")
-# by the path of a recipe, the name of the import for each word that names an encoder
+# maps a recipe's path to {encoder reference: name of the imported encoder}
 Imports = dict[str, dict[str, str]]
-MAX_SEEDS = 1000  # more can only be a typing mistake
+MAX_SEEDS = 1000  # more is almost certainly a typo
 MAX_TRIALS = 1000  # likewise
 MAX_NAME_LENGTH = 100
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
@@ -67,8 +67,7 @@ class CellEntry:
         set: new values for settings of the recipe, by dotted key.
         grid: a list of values for each dotted key; a key that begins with `evaluate.` changes the evaluation.
         evaluate: new values for settings of the evaluation, by dotted key.
-        evaluation: the name of the evaluation, if it is not the table's usual one; `none` if the cell only shows
-            metrics of the training.
+        evaluation: overrides the table's evaluation; `none` if the cell only shows training metrics.
         untrained: whether to evaluate the recipe's encoder with its initial weights, without training it.
         imported: a trained encoder, which is evaluated instead of training the recipe.
         seeds: the number of seeds to use, starting with the table's first seed; None for all seeds.
@@ -94,51 +93,51 @@ class CellEntry:
 class Experiment:
     """The content of an experiment's YAML file, which may begin with `extends:` and a table or another file.
 
-    Its rows are `cells`, `methods` and `encoders`. `set`, `data` and the combinations of `grid` and `paired` change
-    every row that has these settings. The names of settings of the evaluation begin with `evaluate.`.
+    The rows come from `cells`, `methods` and `encoders`. `set`, `data`, `grid` and `paired` apply to every row that has
+    the given settings. Evaluation settings have the prefix `evaluate.`.
 
     Attributes:
-        name: what commands and files call it; by default, the name of its file.
+        name: the name used in commands and output files; defaults to the file name.
         table: the id of the paper's table whose layout and numbers apply.
-        recipe, evaluate: a name in experiments/recipes and experiments/evaluations, or a path; `evaluate` may be
-            `none`, or a list, of which the first chooses the winners and the others get further columns.
-        seeds: a list, or in a file their number.
-        seeds_of: whether each seed gives a new pretraining (`encoder`), whose evaluation has seed 0, or only a new
-            evaluation (`evaluation`) of the pretraining with seed 0.
-        cells: rows with settings of their own. They are at the paper's scale, which profiles scale down.
+        recipe, evaluate: a name in experiments/recipes or experiments/evaluations, or a path. `evaluate` may also be
+            `none` or a list. The first evaluation is used for model selection, and the others add columns.
+        seeds: a list of seeds. A file may give the number of seeds instead.
+        seeds_of: with `encoder`, each seed is a new pretraining run, evaluated with seed 0. With `evaluation`, each
+            seed is a new evaluation of the pretraining run with seed 0.
+        cells: rows with individual settings. The values are at the paper's scale, and profiles scale them down.
         methods: `byol`, `simclr`, recipes, or Python files of custom methods, which change `recipe`.
         encoders: trained encoders, which are only evaluated.
         data, evaluate_on: a dataset for training and evaluation, and one for the evaluation only.
         grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
-        paired: lists or ranges of the same length, whose first values belong together, and so on.
-        row_combinations: by the id of a row, combinations that only this row has, after those of `paired`.
-        values: whether the `profile` converts recipes and cells, or the `recipe` holds as it is.
-        test: whether each row shows the test result of only its best combination (`chosen`), of `all`, or of `none`.
+        paired: lists or ranges of equal length, which are zipped rather than crossed.
+        row_combinations: additional combinations for individual rows, by row id. They are appended to `paired`.
+        values: `profile` lets the profile scale down recipes and cells; `recipe` uses them unchanged.
+        test: which combinations of each row show test results: the best (`chosen`), `all` or `none`.
         search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
         snapshot_every: the number of epochs between two snapshots of each pretraining run's encoder; 0 for none.
-        labels: what tables and figures call settings, values, methods, encoders, cells, evaluations and metrics.
-        caption: the whole caption of the table; the epochs, data, evaluation and seeds are then only in its notes.
-        legend, notes: lines below the table, and in its file of notes.
-        baseline: the cell, method or encoder from which all others get their paired differences.
-        differences: whether these also get a column in the table.
+        labels: display names for settings, values, methods, encoders, cells, evaluations and metrics.
+        caption: replaces the table's caption. The epochs, data, evaluation and seeds then appear only in the notes.
+        legend, notes: lines to print below the table, and lines for the notes file.
+        baseline: the cell, method or encoder against which paired differences are computed.
+        differences: whether the table has a column with the paired differences.
         plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).
-        matrix: whether the values of the last grid, or with only one grid the methods, stand side by side as columns.
-        wide: whether the table takes both columns of a paper that has two.
-        published, source: the test result that somebody has published for each cell, or several by metric, and where.
-        custom_cells: the cells of BYOL that `methods` and `encoders` repeat, the cheapest first, and the ids that they
-            get. A `*` at the end stands for the rest of an id, and `{custom}` for the encoder or method.
-        custom_needs_method: whether these cells differ in their pretraining, so that a trained encoder does not fit.
-        custom_fixed: the settings that a custom row cannot change in them, besides dataset and epochs.
-        old_names: the settings that were given by their full names of version 0.4, such as `optimizer.trust`. Cell ids
+        matrix: whether to show the last grid's values as columns. With a single grid, the methods are the columns.
+        wide: whether the table spans both columns of a two-column paper.
+        published, source: each cell's published test result (or several, by metric), and the source of these results.
+        custom_cells: maps the BYOL cells that are copied for `methods` and `encoders` to their new ids, cheapest first.
+            A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
+        custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
+        custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
+        old_names: the settings that were given by their full names in version 0.4, such as `optimizer.trust`. Cell ids
             and the default name keep these names, because baselines, labels and the user's paper refer to them.
         config_version: 1 for the rules of version 0.4. Profiles then also scale the user's recipe and evaluation files,
             evaluations keep their datasets and image sizes, and a recipe keeps its epochs in the paper's tables.
         imports: the encoders that the user's recipes name, once they have been imported.
-        seed_count: how many seeds are requested this time; it is not part of the file.
+        seed_count: the number of seeds that the current command requests; not saved.
         origins: the file and line, or the option, that each dotted key comes from.
-        files: the paths of the person's files that declare it.
-        was_saved: whether it was found by its name.
-        is_modified: whether the options of this command change its runs.
+        files: the paths of the user's files that declare the experiment.
+        was_saved: whether the experiment was loaded by name from the saved experiments.
+        is_modified: whether the current command's options change the experiment's runs.
 
     """
 
@@ -187,12 +186,12 @@ class Experiment:
 
     @property
     def id(self) -> str:
-        """Return the name as CSV files and LaTeX have it: `5b` for `table5b`."""
+        """Return the name used in CSV files and LaTeX: `5b` for `table5b`."""
         return self.name.removeprefix("table")
 
     @property
     def is_packaged(self) -> bool:
-        """Return whether this is a table of the papers as it comes, which need not be saved."""
+        """Return whether this is an unmodified built-in table, which need not be saved."""
         return self.name == f"table{self.table}"
 
     @property
@@ -220,14 +219,14 @@ class Experiment:
 
     @property
     def texts(self) -> dict[str, str]:
-        """Return what a person has written for the readers of the table, by dotted key."""
+        """Return the user's labels, legend and caption, by dotted key."""
         texts = {f"labels.{name}": text for name, text in self.labels.items()}
         texts |= {f"legend[{number}]": line for number, line in enumerate(self.legend)}
         return texts | {"caption": self.caption}
 
     @property
     def trained_methods(self) -> tuple[str, ...]:
-        """Return the methods that get a row; so does `recipe`, if nothing else builds on it."""
+        """Return the methods that get a row, including `recipe` if no cell or method builds on it."""
         recipes = [find_recipe(method, self.recipe) for method in self.methods]
         if not self.recipe or self.cells or self.recipe in recipes or any(map(is_method_file, recipes)):
             return self.methods
@@ -243,16 +242,16 @@ class Experiment:
 
     @property
     def has_protocol(self) -> bool:
-        """Return whether the rows stand for published ones, so that every departure from them has to be marked."""
+        """Return whether the rows reproduce published results, so that every deviation must be marked."""
         only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
         return bool(self.cells or self.published or only_evaluates) and not self.varied
 
     def name_in_ids(self, setting: str) -> str:
-        """Return the full name from which cell ids and the experiment's default name take the word for a setting."""
+        """Return the full name of a setting, as spelled for cell ids and the experiment's default name."""
         return next((name for name in self.old_names if update_name(name) == setting), setting)
 
     def as_sweep(self) -> Experiment:
-        """Return the sweep that makes the trials of a search; any other experiment is returned as it is."""
+        """Convert a search to a sweep over its trials. Return any other experiment unchanged."""
         if self.search is None:
             return self
         trials = list_trials(self.search)
@@ -260,11 +259,11 @@ class Experiment:
         for setting in self.search.over:
             paired[setting] = [trial[setting] for trial in trials]
         origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
-        pointer = f"The test result of each method's winner is in the table {name_best(self.name)}."
+        pointer = f"The test result of each method's best trial is in the table {name_best(self.name)}."
         return replace(
             self,
             search=None,
-            evaluate=self.evaluations[0],  # the others choose nothing, so only the winners get them
+            evaluate=self.evaluations[0],  # the other evaluations are run only for the best trials
             paired=paired,
             test="none",
             legend=(*self.legend, pointer),
@@ -272,7 +271,7 @@ class Experiment:
         )
 
     def select_seeds(self, count: int | None) -> tuple[int, ...]:
-        """Return the first `count` seeds; if there are fewer, the numbers after the largest follow."""
+        """Return the first `count` seeds, continuing after the largest seed if there are too few."""
         if count is None:
             return self.seeds
         if not (isinstance(count, int) and 1 <= count <= MAX_SEEDS):
@@ -280,7 +279,7 @@ class Experiment:
         return (*self.seeds, *range(max(self.seeds) + 1, max(self.seeds) + count))[:count]
 
     def where(self, key: str) -> str:
-        """Return the file and line, or the option, of a dotted key or else of the nearest section around it."""
+        """Return the origin (file and line, or option) of a dotted key or of its nearest enclosing section."""
         return self.origins.get(find_nearest_key(key, self.origins), self.name)
 
     def find_place(self, setting: str) -> str:
@@ -292,15 +291,15 @@ class Experiment:
 
     def error(self, key: str, problem: str) -> ConfigError:
         where = self.where(key)
-        named = key.partition(".")[2] if where.startswith("--") else key  # an option is the name of its section
+        named = key.partition(".")[2] if where.startswith("--") else key  # the option already names the section
         return ConfigError(": ".join(filter(None, (where, named, problem))))
 
     def extend(self, changes: Mapping[str, Any], origins: Mapping[str, str]) -> Experiment:
-        """Return the experiment with the keys of a file: rows and notes are appended, and mappings are updated.
+        """Merge the keys of a file into the experiment: append rows and notes, and update mappings.
 
-        A method or encoder replaces one with the same name, and a setting loses the values that it had before.
+        A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
         """
-        located = replace(self, origins={**self.origins, **origins})  # its errors name the lines of the changes
+        located = replace(self, origins={**self.origins, **origins})  # so that errors point to the changed lines
         known = [one.name for one in fields(self) if one.compare]
         for key in changes:
             if key not in known:
@@ -310,7 +309,7 @@ class Experiment:
         if type(changes.get("seeds")) is int:
             changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
         match changes.get("evaluate"):
-            case [only]:  # one form, so that equal experiments compare as equal
+            case [only]:  # normalise, so that equal experiments compare equal
                 changes["evaluate"] = only
         kept = self._without_settings(_list_settings(changes))
         search = changes.get("search")
@@ -352,7 +351,7 @@ class Experiment:
         )
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the content of the experiment's file, without what is the default or follows from its table."""
+        """Return the content of the experiment's file, omitting defaults and values inherited from its table."""
         base = find_base(self) or Experiment()
         data: dict[str, Any] = {"extends": base.name} if base.name else {}
         data |= _list_changed_fields(replace(self, cells=base.cells), base)
@@ -364,7 +363,7 @@ class Experiment:
 
 
 def _depends_on_config_version(experiment: Experiment) -> bool:
-    """Return whether version 0.4 could derive other runs from an experiment than this version does."""
+    """Return whether version 0.4 could derive different runs from an experiment than this version does."""
     scope = describe_scope([experiment])
     if experiment.recipe_files or any(map(is_file_name, scope.evaluations)):
         return True
@@ -375,14 +374,14 @@ def _depends_on_config_version(experiment: Experiment) -> bool:
 
 
 def keep_saved_meaning(experiment: Experiment) -> Experiment:
-    """Return a saved experiment with the rules of version 0.4 if these matter and it states no `config_version`."""
+    """Apply the rules of version 0.4 to a saved experiment without `config_version`, if they affect its runs."""
     if "config_version" in experiment.origins or not _depends_on_config_version(experiment):
         return experiment
     return replace(experiment, config_version=1)
 
 
 def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
-    """Return the section in which the keys of a file have each setting; their types are checked later."""
+    """Map each setting in a file to its section, such as `set` or `grid`. Types are validated later."""
     sections = {section: changes.get(section) for section in ("set", "grid", "paired")}
     if isinstance(search := changes.get("search"), dict):
         sections["search"] = search.get("over")
@@ -399,7 +398,7 @@ def _list_changed_fields(value: Any, usual: Any) -> dict[str, Any]:
 
 
 def _merge_values(key: str, old: Any, new: Any) -> Any:
-    """Return the value of a key that a file gives again after the experiment that it extends."""
+    """Merge a file's value for a key with the value in the experiment that the file extends."""
     if isinstance(new, dict):
         return old | new
     if key in ("methods", "encoders"):
@@ -415,7 +414,7 @@ def _merge_values(key: str, old: Any, new: Any) -> Any:
 
 
 def _renumber_cells(origins: Mapping[str, str], earlier_cells: int) -> dict[str, str]:
-    """Return the origins of a file's keys, with the numbers that its cells have after those that it extends."""
+    """Shift the cell indices in a file's origins by the number of inherited cells."""
     renumbered = {}
     for key, where in origins.items():
         if match := re.fullmatch(r"cells\[(\d+)(.*)", key, re.DOTALL):
@@ -436,22 +435,22 @@ def check_experiment(experiment: Experiment) -> None:
     if not 1 <= len(seeds) <= MAX_SEEDS or len(set(seeds)) < len(seeds) or min(seeds) < 0:
         raise experiment.error("seeds", "must list one or more distinct whole numbers, each at least 0")
     if not experiment.has_runs:
-        raise experiment.error("", "is no experiment; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`")
+        raise experiment.error("", "is not an experiment; add `recipe`, `methods`, `encoders`, `cells` or `extends`")
     if (experiment.table or experiment.custom_cells) and not experiment.cells:
         raise experiment.error("cells", "must declare at least one cell")
     _check_evaluations(experiment)
     _check_search(experiment)
     if experiment.published and not experiment.source:
-        raise experiment.error("published", "needs `source`, which says where these numbers are printed")
+        raise experiment.error("published", "needs `source`, the publication that reports these numbers")
     _check_texts(experiment)
 
 
 def _check_evaluations(experiment: Experiment) -> None:
     names = [short_name(one) for one in experiment.evaluations]
     if not names or len(set(names)) < len(names) or (len(names) > 1 and NO_EVALUATION in experiment.evaluations):
-        raise experiment.error("evaluate", f"must be {NO_EVALUATION}, or name evaluations, each of them once")
+        raise experiment.error("evaluate", f"must be {NO_EVALUATION}, or one or more distinct evaluations")
     if NO_EVALUATION in experiment.evaluations and (experiment.search or experiment.encoders or experiment.evaluate_on):
-        problem = f"{NO_EVALUATION} leaves no score for a search, for imported encoders or for labelled images"
+        problem = f"{NO_EVALUATION} cannot be combined with a search, imported encoders or --evaluate-on"
         raise experiment.error("evaluate", f"{problem}; name an evaluation")
 
 
@@ -460,7 +459,7 @@ def _check_search(experiment: Experiment) -> None:
         return
     for key in ("grid", "paired", "row_combinations"):
         if getattr(experiment, key):
-            raise experiment.error(key, "a search chooses its values itself; list these with --over too")
+            raise experiment.error(key, "cannot be combined with a search; pass these values with --over too")
     if not 1 <= experiment.search.trials <= MAX_TRIALS:
         where = experiment.where("search.trials")
         raise ConfigError(f"{where}: a search has 1 to {MAX_TRIALS} trials, not {experiment.search.trials}")
@@ -477,7 +476,7 @@ def _check_texts(experiment: Experiment) -> None:
 
 
 def check_experiment_name(experiment: Experiment, saved_name: str = "") -> None:
-    """Raise ConfigError if the name of a custom experiment cannot be a folder's, or would hide another target."""
+    """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
     name = experiment.name
     if not _NAME.fullmatch(name) or is_file_name(name):
         raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
@@ -505,7 +504,7 @@ def is_recipe(method: str) -> bool:
 
 
 def find_recipe(method: str, like: str) -> str:
-    """Return the recipe of a built-in method that matches the recipe `like`; any other method stays as it is."""
+    """Return the recipe of a built-in method that corresponds to `like`. Return any other method unchanged."""
     if method not in BUILT_IN_METHODS:
         return method
     matching = f"{method}_{like.partition('_')[2]}"
@@ -515,7 +514,7 @@ def find_recipe(method: str, like: str) -> str:
 
 
 def describe_scope(experiments: Iterable[Experiment]) -> Scope:
-    """Return the recipes, methods and evaluations of experiments, by which the names of settings are resolved."""
+    """Return the recipes, methods and evaluations against which setting names are resolved."""
     recipes = {}
     evaluations: dict[str, str] = {}
     overrides: list[tuple[str, Any]] = []
@@ -545,7 +544,7 @@ def read_experiment(path: Path, extending: Collection[Path] = (), saved_name: st
 
     Args:
         path: the YAML file.
-        extending: the files whose `extends` has led to it.
+        extending: the chain of files that extend this file, used to detect cycles.
         saved_name: the name under which the experiment was saved elsewhere, if it comes from a results file or MLflow.
 
     """
@@ -567,7 +566,7 @@ def read_experiment(path: Path, extending: Collection[Path] = (), saved_name: st
     data = resolver.resolve_experiment(data, base.varied)
 
     is_saved = path.parent.parent == experiments_folder()
-    if not is_saved:  # a saved experiment has the names of imports and datasets
+    if not is_saved:  # a saved experiment already refers to encoders and datasets by name
         data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
     stem = short_name(path)
     default_name = f"my-{stem}" if _is_reserved(stem) else stem
@@ -580,7 +579,7 @@ def read_experiment(path: Path, extending: Collection[Path] = (), saved_name: st
 
 
 def locate_input(document: YamlDocument, key: str, word: str) -> str:
-    """Return the path of a file or folder beside a YAML file in a spelling that can mean nothing else."""
+    """Return an unambiguous path if `word` is a file or folder next to the YAML file, and otherwise `word`."""
     file = document.path.parent / word
     if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
         return word
@@ -596,7 +595,7 @@ def locate_input(document: YamlDocument, key: str, word: str) -> str:
 
 
 def read_table(table: str, where: str | None = None) -> Experiment:
-    """Read a table of the papers from experiments/tables; `where` is the place that names it."""
+    """Read a built-in table from experiments/tables. `where` is the origin of the name, for error messages."""
     document = read_experiment_file("tables", f"table{table}", where)
     experiment = Experiment(name=f"table{table}").extend(document.data, _list_origins(document))
     check_experiment(experiment)
@@ -611,7 +610,7 @@ def _list_origins(document: YamlDocument) -> dict[str, str]:
 
 
 def find_base(experiment: Experiment) -> Experiment | None:
-    """Return the paper's table whose cells, recipe and evaluation an experiment has, perhaps with further cells."""
+    """Return the built-in table whose cells, recipe and evaluation an experiment keeps, or None."""
     if not experiment.table:
         return None
     if experiment.is_packaged:
@@ -624,12 +623,12 @@ def find_base(experiment: Experiment) -> Experiment | None:
 
 
 def find_experiment(name: str) -> Experiment:
-    """Return a saved experiment or a table of the papers, by its name or id."""
+    """Return a saved experiment or a built-in table, by name or id."""
     return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
 
 
 def read_saved(name: str) -> Experiment | None:
-    """Return the experiment that is saved under a name; its folder may be the copy of another."""
+    """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
     folder = experiments_folder() / name
     if not (_NAME.fullmatch(name) and shared_path_exists(folder) and shared_path_exists(folder / EXPERIMENT_FILE)):
         return None
@@ -653,7 +652,7 @@ def saved_names() -> list[str]:
 
 
 def name_best(search: str) -> str:
-    """Return the name of the experiment that tests the winners of a search."""
+    """Return the name of the experiment that tests the best trials of a search."""
     return f"{search[: MAX_NAME_LENGTH - 5]}-best"
 
 

@@ -1,7 +1,7 @@
-"""Refuse a setting that is inactive in every run of an experiment.
+"""Reject a setting that is inactive in every run of an experiment.
 
-A setting is inactive if other settings switch it off, as β = 0 does the temperature. The run is valid, but its
-canonical spec drops the value. The docstring of this package lists the other reasons why a setting can have no effect.
+A setting is inactive if another setting disables it. For example, β = 0 disables the temperature. The run is valid, but
+its canonical spec drops the value. The package docstring lists the other reasons why a setting can have no effect.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, is_within, to_json_value
 from harness.specs.style import PAPER_STYLE
 
-NO_EFFECT_REMEDY = "leave it out, or set what it depends on (`harness config settings RECIPE` explains it)"
+NO_EFFECT_REMEDY = "remove it, or change the setting that disables it (see `harness config settings RECIPE`)"
 _ANY_IMAGE_SIZE = 224  # which settings an evaluation ignores does not depend on its encoder
 Read = Callable[[DeclaredCell], Layers]
 # a file's value for both views needs to affect only one of them
@@ -38,7 +38,7 @@ _WITHOUT_VIEW = {of_view: name for name, of_views in OF_BOTH_VIEWS.items() for o
 
 
 def refuse_inactive_settings(cells: Sequence[DeclaredCell], reader: LayerReader, profile: Profile) -> None:
-    """Raise ConfigError for a value of a cell, an override or a user's file that has an effect in no cell."""
+    """Raise ConfigError if a value from a cell, an override or a user's file is inactive in every cell."""
     trained = [cell for cell in cells if not cell.imported]
     evaluated = [cell for cell in cells if cell.evaluation_name != NO_EVALUATION]
     with_recipe_file = [cell for cell in trained if is_file_name(cell.recipe)]
@@ -68,7 +68,7 @@ def refuse_ineffective_grids(
 
 
 def list_inactive_settings(layers: Layers, profile: Profile) -> Iterator[str]:
-    """Yield the settings of a cell or a user's file whose values a run drops, such as a temperature beside β = 0."""
+    """Yield the explicitly set settings that a run ignores, such as the temperature when β = 0."""
     settings = fold_layers(layers, profile).settings
     spec: PretrainSpec | EvaluationConfig
     resolve: Callable[[Layers, Profile], object]
@@ -86,8 +86,8 @@ def list_inactive_settings(layers: Layers, profile: Profile) -> Iterator[str]:
     for key in layers.removable | layers.cell | layers.overrides:
         if key not in dropped:
             continue
-        # a value may also vanish because it has had its effect, as a τ of 0 has on the target
-        with suppress(ConfigError):  # the others are wrong without it
+        # a dropped value may still have had an effect: τ = 0 changes the type of the target
+        with suppress(ConfigError):  # the other settings are invalid without this value
             if resolve(layers.leave_out(key), profile) == resolve(layers, profile):
                 yield key
 
@@ -95,7 +95,7 @@ def list_inactive_settings(layers: Layers, profile: Profile) -> Iterator[str]:
 def _find_inactive_changes(
     cells: Sequence[DeclaredCell], read: Read, profile: Profile, prefix: str
 ) -> list[tuple[str, str]]:
-    """Return the place and the name of each inactive override or value of a cell; `prefix` selects the evaluation's."""
+    """Return the origin and name of each inactive override or cell value. `prefix` selects evaluation settings."""
     places: dict[str, str] = {}
     effective: set[str] = set()
     for cell in cells:
@@ -117,9 +117,9 @@ def _find_inactive_changes(
 
 
 def _find_inactive_in_files(cells: Sequence[DeclaredCell], read: Read, profile: Profile) -> list[tuple[str, str]]:
-    """Return the place and the name of each inactive value in the user's files.
+    """Return the origin and name of each inactive value in the user's files.
 
-    A value that has an effect in its own file is accepted, also if an override or a later file switches it off.
+    A value that has an effect in its own file is accepted, even if an override or a later file disables it.
     """
     stated: dict[tuple[str, str], str] = {}
     effective: set[tuple[str, str]] = set()
@@ -134,7 +134,7 @@ def _find_inactive_in_files(cells: Sequence[DeclaredCell], read: Read, profile: 
 
 
 def _list_uses(cell: DeclaredCell, read: Read) -> Iterator[Layers]:
-    """Yield the layers of a cell, and then those of each of its files alone."""
+    """Yield the layers of a cell, followed by the layers of each of its files in isolation."""
     yield read(cell)
     yield from read(replace(cell, changes={}, imposed=(), untrained=False)).list_file_stages()
 
@@ -142,7 +142,7 @@ def _list_uses(cell: DeclaredCell, read: Read) -> Iterator[Layers]:
 def _list_inactive_if_valid(layers: Layers, profile: Profile) -> set[str]:
     try:
         return set(list_inactive_settings(layers, profile))
-    except ConfigError:  # the file is valid only with overrides, so only a cell shows what its values do
+    except ConfigError:  # the file is valid only with overrides, so it cannot be checked in isolation
         return set(layers.removable)
 
 

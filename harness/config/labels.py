@@ -19,11 +19,11 @@ SettingLabel = bool | int | float | str | None
 METHOD_COLUMN = "method"  # the column that names recipes, custom methods and imported encoders
 UNTRAINED_TITLE = "Untrained encoder"
 MAX_DISTINGUISHING_SETTINGS = 2  # how many settings a name lists to tell two recipes of one method apart
-# the settings after which recipes are named; the others only follow from them
+# the settings that characterise a recipe, which are preferred in row names
 _MAIN_SETTINGS = ("data.dataset", "model.encoder", "schedule.epochs", "schedule.batch_size")
 # the methods of the recipes, by the first word of a recipe's name
 METHOD_TITLES = {"byol": "BYOL", "simclr": "SimCLR", "raft": "BYOL in RAFT's setup", "supervised": "Supervised"}
-# how a paper spells the methods whose files have these names
+# display names of methods, by file name
 FILE_TITLES = {
     "barlow_twins": "Barlow Twins",
     "dino": "DINO",
@@ -33,7 +33,7 @@ FILE_TITLES = {
     "simsiam": "SimSiam",
     "vicreg": "VICReg",
 }
-_SCALE_WORD = re.compile(r"r\d+|\d+ep")  # in the name of a recipe, its network or its epochs
+_SCALE_WORD = re.compile(r"r\d+|\d+ep")  # the network or epochs part of a recipe name
 # the settings whose names do not read well as words
 _SETTING_TITLES = {
     "objective.tau_base": "τ base",
@@ -65,13 +65,13 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
 
 
 def title_dataset(name: str) -> str:
-    """Return what captions and headings call a dataset; versions and generated images keep their names."""
+    """Return a dataset's display name. Resized versions, toy data and custom datasets keep their plain names."""
     is_real = name in list_public_datasets() and not original_facts(name).is_toy
     return find_reader(name).TITLE if is_real else name
 
 
 def title_evaluation(experiment: Experiment, evaluation: str, configs: Mapping[str, EvaluationConfig | None]) -> str:
-    """Return the heading of an evaluation's columns; evaluations of one kind are told apart by their files' names."""
+    """Return an evaluation's column heading. Evaluations of the same kind are distinguished by file name."""
     name = short_name(evaluation)
     headings = {file: config.heading for file, config in configs.items() if config}
     heading = headings.pop(evaluation, "")
@@ -81,7 +81,7 @@ def title_evaluation(experiment: Experiment, evaluation: str, configs: Mapping[s
 
 
 def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
-    """Return what a cell is called without its varied settings; a variant of a recipe is `BYOL, optimal predictor`."""
+    """Return a cell's display name without its swept values, such as `BYOL, optimal predictor`."""
     method, *words = cell.row.split("_")
     derived = FILE_TITLES.get(cell.row, cell.row.replace("_", " "))
     if cell.imported and cell.row == short_name(cell.imported):
@@ -98,7 +98,7 @@ def read_row_values(
     used: Mapping[str, Mapping[str, Any]],
     paper_names: Mapping[str, str],
 ) -> dict[str, dict[str, SettingLabel]]:
-    """Return for each cell its method and the values of the varied settings; `used` has the settings of its runs."""
+    """Return each cell's method and swept values. `used` holds the final settings of each cell."""
     cells = [cell for cell in cells if not is_before_training(cell.name)]
     titles = {cell.row: title_row(experiment, cell) for cell in cells}
     trained = {cell.row: used[cell.name] for cell in cells if not (cell.imported or cell.row in paper_names)}
@@ -120,11 +120,11 @@ def _label_varied_values(
     values = {}
     for name in experiment.varied:
         value = None if name in cell.unapplied else used.get(name)
-        # the runs have no name of a file of views, no neutral value and no τ of 0, and would turn 1 into 1.0
+        # prefer the override: specs omit views file names, neutral values and τ = 0, and turn 1 into 1.0
         if name in overrides and (value is None or value == overrides[name]):
             value = overrides[name]
         values[name] = value_to_label(value)
-    if ENCODER in overrides and f"{DEFINITION}.kind" in used:  # two files may build networks of one class
+    if ENCODER in overrides and f"{DEFINITION}.kind" in used:  # two files may build networks of the same class
         values[ENCODER] = value_to_label(overrides[ENCODER])
     if weights := overrides.get(WEIGHTS):
         values[WEIGHTS] = experiment.labels.get(short_name(weights), read_description(str(weights)).title)
@@ -138,9 +138,9 @@ def _label_varied_values(
 def _tell_methods_apart(
     experiment: Experiment, titles: Mapping[str, str], settings: Mapping[str, Mapping[str, Any]]
 ) -> dict[str, str]:
-    """Return the title of each recipe or custom method, with the main settings in which it differs from any other.
+    """Return the title of each recipe or custom method, with the main settings that distinguish it.
 
-    Equal titles without such a difference get the first of the other settings in which their runs differ.
+    If rows have the same title and main settings, the first other settings that differ are used instead.
     """
     varied = experiment.varied
     detailed = {}
@@ -169,7 +169,7 @@ def name_cells(
     rows: Mapping[str, Mapping[str, SettingLabel]],
     configs: Mapping[str, EvaluationConfig | None],
 ) -> dict[str, str]:
-    """Return names that can be understood without the table, such as `BYOL, τ base 0.9`, given `read_row_values`."""
+    """Return self-contained cell names, such as `BYOL, τ base 0.9`. `rows` comes from `read_row_values`."""
     titles = title_settings(experiment, experiment.varied)
     has_several_rows = len({cell.row for cell in cells if cell.name in rows}) > 1
     names = {}
@@ -210,7 +210,7 @@ def describe_values(values: Mapping[str, Any]) -> str:
 
 
 def is_latex(text: str) -> bool:
-    """Return whether a label or a caption has a formula or a command; any other is plain text, such as `50 % of τ`."""
+    """Return whether a label or caption contains LaTeX math or commands. `50 % of τ` is plain text."""
     return "$" in text or "\\" in text
 
 
@@ -229,7 +229,7 @@ def value_to_label(value: Any) -> SettingLabel:
 
 
 def _round_for_label(value: float) -> float:
-    """Round a value that a profile has converted, such as 10 / 3, to four digits; keep one that looks typed.
+    """Round a computed value such as 10 / 3 to four digits. Keep a value that looks hand-written.
 
     A value near 1, such as a decay rate, keeps as many digits as its distance from 1 needs.
     """

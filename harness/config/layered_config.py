@@ -1,4 +1,4 @@
-"""Keep the values of a YAML file with the changes of cells and profiles, and say where each value comes from."""
+"""Hold the values of a YAML file with the changes from cells and profiles, and track each value's origin."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ T = TypeVar("T")
 class LayeredConfig:
     """The values of a YAML file, some of which can be replaced by table cells and profiles.
 
-    Error messages name the file and line that set the wrong value. Values are replaced but never modified in place, so
-    a copy can share them with the original. `literal` has the keys whose values no profile converts. In
-    messages, `prefix` stands before each key, as it does on the command line.
+    Error messages name the file and line that set the invalid value. Values are never modified in place, so a copy can
+    share them with the original. `literal` holds the keys that profiles must not scale. Messages prepend `prefix` to
+    each key, as on the command line.
     """
 
     def __init__(self, document: YamlDocument, prefix: str = "") -> None:
@@ -40,11 +40,11 @@ class LayeredConfig:
         return copy.copy(self)
 
     def where(self, key: str) -> str:
-        """Return the file and line, or the option, that has last set a value or a section around it."""
+        """Return the file and line, or the option, that last set a value or its enclosing section."""
         return self._where.get(find_nearest_key(key, self._where)) or self._base.where(key)
 
     def error(self, key: str, problem: str, where: str = "") -> ConfigError:
-        """Return the error for a setting; by default, it names the place that has set its value."""
+        """Return an error for a setting. `where` defaults to the origin of the setting's value."""
         return ConfigError(f"{where or self.where(key)}: {self._prefix}{key}: {problem}")
 
     def get(self, key: str) -> Any:
@@ -65,7 +65,7 @@ class LayeredConfig:
         return dict(flatten_settings(self._data))
 
     def suggest(self, key: str, names: Iterable[str] = ()) -> str:
-        """Return advice on the settings that an unknown key may mean."""
+        """Return suggestions for an unknown key."""
         return suggest_settings(key, [self._prefix + name for name in names or self.flatten()])
 
     def set(self, key: str, value: Any, where: str) -> None:
@@ -98,17 +98,17 @@ class LayeredConfig:
         self.literal = frozenset(name for name in self.literal if not is_within(name, key))
 
     def note_places(self, places: Mapping[str, str]) -> None:
-        """Note the file and line of values inside a section that was just set."""
+        """Record the file and line of values inside a section that was just set."""
         self._where = {**self._where, **places}
 
     def add(self, key: str, value: Any) -> None:
         """Add a key that no file may set, such as the seed or a property of the dataset."""
         if self.has(key):
-            raise self.error(key, "cannot be set here; it follows from the dataset or the table")
+            raise self.error(key, "cannot be set here; it is determined by the dataset or the table")
         self._data = _replace_nested(self._data, key.split("."), value)
 
     def build(self, cls: type[T], check: Callable[[T], None]) -> T:
-        """Return the values as a checked dataclass; an error names the place that has set the wrong value."""
+        """Return the values as a validated dataclass. Errors name the origin of the invalid value."""
         try:
             built = from_dict(cls, self._data)
             check(built)
@@ -117,7 +117,7 @@ class LayeredConfig:
             if isinstance(error, UnknownKeyError):
                 meant = self.suggest(error.key, list_settings(cls))
                 problem = f"unknown key '{error.key.rpartition('.')[2]}'; {meant}"
-            # of two values that conflict, the one that was changed last is the cause
+            # if two values conflict, blame the value that was changed last
             changed = [key for key in self._where if key in (error.key, error.conflicts_with)]
             cause = changed[-1] if changed else error.key
             located = self.error(error.key, problem, self.where(cause))
@@ -166,9 +166,9 @@ def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]
     config = config.copy()
     for key, value in placeholders.items():
         config.add(key, value)
-    if config.has("data.dataset"):  # if no dataset is named, the later check of all settings reports this
+    if config.has("data.dataset"):  # validation reports a missing dataset later
         name = str(config.get("data.dataset"))
-        try:  # finding the folder for every spec would slow a plan down by a tenth
+        try:  # looking up the folder for every spec would make planning 10 % slower
             facts = dataset_facts(name, data_folder() if depends_on_folder(name) else None)
         except DataError as error:
             raise config.error("data.dataset", str(error)) from None

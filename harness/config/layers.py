@@ -1,4 +1,4 @@
-"""Collect everything that states settings of a cell's pretraining or evaluation: files, method, cell and overrides."""
+"""Collect the layers of settings for a cell's pretraining or evaluation: files, method, cell and overrides."""
 
 from __future__ import annotations
 
@@ -36,28 +36,28 @@ IMAGE_SIZE = "data.image_size"
 BATCH_SIZE = "schedule.batch_size"
 BN_BATCH_SIZE = "schedule.bn_batch_size"
 TRAINING_SETTINGS = ("objective.", "optimizer.", "schedule.", "model.projector", "model.predictor")
-BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # a method may change these; any other evaluation is the same
-# Like the evaluations on ImageNet, these use the pretraining's images. All others measure transfer to their dataset.
+BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # the only evaluations that a method may modify
+# Like the ImageNet evaluations, these use the pretraining dataset. All others measure transfer to a fixed dataset.
 _ON_PRETRAINING_DATA = (CUSTOM_DATA_EVALUATION, "linear_raft")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Layers:
-    """Everything that states settings of one pretraining or evaluation; a later layer wins.
+    """The sources of the settings of one pretraining or evaluation run. Later layers take precedence.
 
     Attributes:
-        kind, name: the kind of run, and the file at the end of `extends`, for which profiles have rules.
-        base: the content of that file, with all defaults.
-        base_keys: the settings that this file states itself, without the defaults.
-        is_complete: whether this file is the user's. Nothing is inherited from our files then, so nothing is scaled.
-        own_parts: the values of each of our files that extends it, in order, and of a method's recipe.
+        kind, name: the kind of run, and the root file of the `extends` chain. They select the profile's rules.
+        base: the content of the root file, with defaults filled in.
+        base_keys: the settings that the root file sets explicitly.
+        is_complete: whether the root file is a standalone custom file, in which case the profile scales nothing.
+        own_parts: the values of each built-in file that extends the root, in order, and of a method's recipe.
         probe: the values of a method's linear probe.
-        literal_parts: the values of each of the user's files that extends it, which are used as written.
-        cell: the values of the cell, and those that follow from the form of its method.
+        literal_parts: the values of each custom file that extends the root. They are used as written.
+        cell: the cell's values, and the values that its method's code determines.
         overrides: the values of `--set`, `--grid` and `--data`.
-        table, imposed: for a recipe in one of the paper's tables, BYOL's cell, and the settings that it decides.
+        table, imposed: for a recipe added to a built-in table, the layers of BYOL's cell and the settings they fix.
         unapplied: the settings in `literal_parts` that this cell cannot apply.
-        inherited: the settings that an evaluation has taken from its pretraining.
+        inherited: the settings that an evaluation inherits from its pretraining run.
 
     """
 
@@ -82,7 +82,7 @@ class Layers:
 
     @cached_property
     def literal(self) -> Layer:
-        """Return the values of `literal_parts`, without those that a later file, the cell or other views replace."""
+        """Merge `literal_parts`, dropping values that a later file, the cell or a views override replaces."""
         literal: Layer = {}
         for part in self.literal_parts:
             literal = _leave_out(literal, part) | part
@@ -97,7 +97,7 @@ class Layers:
 
     @property
     def removable(self) -> Layer:
-        """Return the values that the user's files could leave out; a complete file has to state all others."""
+        """Return the values that the user's files could omit. A standalone file must contain all other settings."""
         optional = [key for key in self.base_keys if key in self._defaults] if self.is_complete else []
         return {key: Stated(self.base.get(key), self.base.where(key)) for key in optional} | self.literal
 
@@ -106,14 +106,14 @@ class Layers:
         return list_defaults(_find_class(self.kind))
 
     def find_last(self, key: str) -> str:
-        """Return the name of the last layer that states a setting, or a whole section around it."""
+        """Return the name of the last layer that sets a setting or its enclosing section."""
         for layer in ("overrides", "cell", "literal", "probe", "own"):
             if is_within_any(key, getattr(self, layer)):
                 return layer
         return "literal" if self.is_complete and key in self.base_keys else "base"
 
     def find_written(self, key: str) -> Stated | None:
-        """Return the value that the user's files give a setting, unless a table of the paper decides it."""
+        """Return a setting's value from the user's files, unless a built-in table fixes the setting."""
         if key in self.imposed:
             return None
         written: Layer = reduce(operator.or_, self.literal_parts, {})
@@ -160,7 +160,7 @@ class LayerReader:
     def read_pretraining(self, cell: DeclaredCell) -> Layers:
         layers = self._read_file("recipes", cell.recipe, cell.recipe_where, cell.method)
         layers = replace(layers, unapplied=tuple(cell.unapplied))
-        if cell.untrained:  # these values may be valid only together with a grid, which this cell has not
+        if cell.untrained:  # training settings may be valid only together with a grid, which this cell does not have
             parts = [_leave_out(part, _list_training_settings(part)) for part in layers.literal_parts]
             layers = replace(layers, literal_parts=tuple(parts))
         of_cell = _select(cell.changes, of_evaluation=False)
@@ -211,7 +211,7 @@ class LayerReader:
         return layers
 
     def _read_file(self, kind: FileKind, name: str, where: str, method: MethodFile | None = None) -> Layers:
-        """Return the layers of a file; the short names in a user's recipe can mean settings of the `method`."""
+        """Return the layers of a file. Short names in a custom recipe may refer to settings of `method`."""
         key = kind, name, method.sha256 if method and is_file_name(name) else ""
         if key not in self._files:
             self._files[key] = self._read_layers(kind, name, where, method)
@@ -245,13 +245,13 @@ class LayerReader:
         )
 
     def _read_layer(self, document: YamlDocument, scope: Scope, prefix: str) -> Layer:
-        """Return the values of one file, with the names of imports in place of the encoders that it names."""
+        """Return the values of one file, with encoder references replaced by the names of the imported encoders."""
         values, places = read_settings(document, scope, prefix)
         for key in ENCODER_SETTINGS:
             word = values.get(key)
             if not isinstance(word, str):
                 continue
-            if is_saved_copy(document.path) and is_file_name(word):  # a results file brings the import's description
+            if is_saved_copy(document.path) and is_file_name(word):  # the description comes with the results file
                 values[key] = str(document.path.parents[2] / word)
             else:
                 values[key] = self._imports.get(str(document.path), {}).get(word, word)
@@ -259,7 +259,7 @@ class LayerReader:
 
 
 def _build_base(kind: str, document: YamlDocument, layer: Layer, prefix: str) -> LayeredConfig:
-    """Return the settings of a file that extends no other, with all defaults."""
+    """Return the settings of a root file, with defaults filled in."""
     spec_class = _find_class(kind)
     if BATCH_SIZE in layer and BN_BATCH_SIZE not in layer:
         layer = layer | {BN_BATCH_SIZE: layer[BATCH_SIZE]}
@@ -289,12 +289,12 @@ def read_kind(evaluation: YamlDocument) -> str:
 
 
 def _list_inheritable(evaluation: Layers, cell: DeclaredCell) -> list[str]:
-    """Return the settings that an evaluation can take from the pretraining, because only our file states them."""
+    """Return the settings that an evaluation inherits from pretraining: only a built-in file may have set them."""
     base = evaluation.base
     keys = []
     if evaluation.name in _ON_PRETRAINING_DATA or (base.has(DATASET) and base.get(DATASET) == "imagenet"):
         keys.append(DATASET)
-    # `image_size: encoder` follows anyway, and an imported encoder brings its size
+    # `image_size: encoder` is always inherited, and an imported encoder has a fixed image size
     if base.has(IMAGE_SIZE) and isinstance(base.get(IMAGE_SIZE), int) and not cell.imported:
         keys.append(IMAGE_SIZE)
     return [key for key in keys if evaluation.find_last(key) == "base"]
@@ -305,14 +305,14 @@ def _list_training_settings(layer: Layer) -> list[str]:
 
 
 def _add_bn_batch_size(layer: Layer, earlier: Layers) -> Layer:
-    """Let batch norm follow the batch size of a method or a cell, if its inherited batch size no longer divides it."""
+    """Set `bn_batch_size` to a method's or cell's batch size, if the inherited value does not divide it."""
     if BATCH_SIZE not in layer or BN_BATCH_SIZE in layer:
         return layer
     inherited = earlier.base.flatten() | {key: one.value for key, one in (earlier.own | earlier.literal).items()}
     batch_size = layer[BATCH_SIZE].value
     bn_batch_size = inherited.get(BN_BATCH_SIZE)
     if not (isinstance(batch_size, int) and isinstance(bn_batch_size, int) and bn_batch_size > 0):
-        return layer  # the check of all settings reports this
+        return layer  # validation reports this later
     return layer | {BN_BATCH_SIZE: layer[BATCH_SIZE]} if batch_size % bn_batch_size else layer
 
 
@@ -321,7 +321,7 @@ def _make_layer(values: Mapping[str, Any], where: str) -> Layer:
 
 
 def _select(layer: Layer, of_evaluation: bool) -> Layer:
-    """Return the settings of the evaluation, without their prefix, or else those of the pretraining."""
+    """Return either the evaluation settings, without their prefix, or the pretraining settings."""
     selected = {key: one for key, one in layer.items() if key.startswith(EVALUATION_PREFIX) == of_evaluation}
     prefix = EVALUATION_PREFIX if of_evaluation else ""
     return arrange_views({key.removeprefix(prefix): one for key, one in selected.items()}, prefix)

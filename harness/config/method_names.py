@@ -13,21 +13,21 @@ BUILT_IN_METHODS = ("byol", "simclr")  # each has several recipes
 
 
 def list_methods() -> dict[str, str]:
-    """Return what the name of each method stands for: the name itself, or the Python file of an example."""
+    """Map each method name to itself (for built-in recipes) or to the Python file of an example."""
     recipes = {name: name for name in USUAL_RECIPES}
     examples = {file.stem: str(file) for file in sorted(_find_examples().glob("*.py"))}
     return recipes | examples
 
 
 def _find_examples() -> Path:
-    """Return the example methods of this package; those in a working folder could be anybody's code."""
+    """Return the package's folder of example methods. Examples in the working directory could be untrusted code."""
     installed = PACKAGE_FOLDER / "examples"
     examples = installed if installed.is_dir() else PACKAGE_FOLDER.parent / "examples"
     return examples / "methods"
 
 
 def find_method(word: str) -> str | None:
-    """Return what a name such as `byol` or `Barlow-Twins` stands for; None if it names no method."""
+    """Resolve a method name such as `byol` or `Barlow-Twins`. Return None if the name is unknown."""
     methods = {_simplify(name): method for name, method in list_methods().items()}
     return methods.get(_simplify(word))
 

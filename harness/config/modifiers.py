@@ -1,4 +1,4 @@
-"""Make an experiment from a target, such as a table, a recipe or a file, and from modifiers such as `--set`."""
+"""Build an experiment from a target (a table, recipe or file) and options such as `--set`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import find_dataset
 
 _SEARCH_KEYS = ("over", "trials", "stop_early")
-_NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
+_NAMES_LENGTH = 40  # if the joined row names are longer, the experiment's name uses the number of rows instead
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
 _FILES_TO_WRITE = {
     "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
@@ -46,7 +46,7 @@ Reference = str | os.PathLike[str]
 
 
 class Modifiers(TypedDict, total=False):
-    """The changes to a target, named as in `harness run`; `Experiment` and `SearchConfig` explain them."""
+    """The options of `harness run` that modify a target. See `Experiment` and `SearchConfig` for their meanings."""
 
     set: Mapping[str, Any]
     grid: Mapping[str, Iterable[Any] | str]
@@ -74,7 +74,7 @@ class Modifiers(TypedDict, total=False):
 
 
 def to_plain(value: Any, key: str) -> Any:
-    """Convert paths, arrays and other collections to what YAML has; raise ConfigError for objects such as modules."""
+    """Convert paths, arrays and collections to YAML types. Raise ConfigError for objects such as modules."""
     if isinstance(value, Mapping):
         return {name: to_plain(item, f"{key}: {name}") for name, item in value.items()}
     if callable(value):
@@ -86,7 +86,7 @@ def to_plain(value: Any, key: str) -> Any:
         )
     if isinstance(value, os.PathLike):
         return os.fspath(value)
-    if hasattr(value, "tolist"):  # an array or a number of numpy or torch
+    if hasattr(value, "tolist"):  # a NumPy or torch array or scalar
         value = value.tolist()
     if isinstance(value, Iterable) and not isinstance(value, str):
         return [to_plain(item, key) for item in value]
@@ -96,11 +96,11 @@ def to_plain(value: Any, key: str) -> Any:
 
 
 def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the modifiers that were given as the keys of an experiment's file, with absolute paths."""
+    """Convert options to the keys of an experiment file, with absolute paths."""
     changes = {}
     for key, value in modifiers.items():
         if key not in Modifiers.__annotations__:
-            raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "modifier"))
+            raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "option"))
         plain = to_plain(value, key)
         if plain not in (None, [], {}):
             changes[key] = plain
@@ -113,7 +113,7 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
     for method in changes.get("methods", ()):
         if not is_file_name(method) and method not in known:
             problem = unknown_name_message(method, list_methods(), "method", also=known)
-            raise ConfigError(f"--method: {problem}", "a recipe or a .py file is a method too")
+            raise ConfigError(f"--method: {problem}", "you can also pass a recipe or a .py file")
     for key in _SEARCH_KEYS:
         if key in changes:
             changes.setdefault("search", {})[key] = changes.pop(key)
@@ -121,7 +121,7 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment]) -> dict[str, Any]:
-    """Return the result of `parse_modifiers` with the full names of the settings that it changes in these targets."""
+    """Expand the setting names in the result of `parse_modifiers` to their full names in these targets."""
     origins = _name_options(changes)
     with_settings = {key: value for key, value in changes.items() if key not in ("seeds", "first_seed")}
     scope = describe_scope(target.extend(with_settings, origins) for target in targets or [Experiment()])
@@ -130,7 +130,7 @@ def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment]) ->
 
 
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
-    """Return a target with the result of `parse_modifiers`, under its name if it is saved, and else a new one."""
+    """Apply the result of `parse_modifiers` to a target. Only a saved experiment keeps its name when modified."""
     changes = dict(changes)
     count = changes.pop("seeds", target.seed_count)
     first_seed = changes.pop("first_seed", None)
@@ -141,7 +141,7 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
     if target.was_saved and not target.cells and "methods" in changes:
         added = [find_recipe(method, target.recipe) for method in changes["methods"]]
-        if target.recipe not in added:  # a further method takes no row away
+        if target.recipe not in added:  # adding a method must not remove the recipe's row
             target = replace(target, methods=target.trained_methods)
     experiment = target.extend(changes, origins)
     experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
@@ -150,7 +150,7 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
     elif experiment.table:
         experiment = replace(experiment, seed_count=count)
-    else:  # more seeds become a part of a custom experiment, whereas fewer hold only for this command
+    else:  # additional seeds are saved with a custom experiment; fewer seeds apply only to this command
         seeds = max(experiment.seeds, experiment.select_seeds(count), key=len)
         experiment = replace(experiment, seeds=seeds, seed_count=count)
     if changes.keys() - DISPLAY_KEYS or not target.name:
@@ -162,7 +162,7 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
 
 
 def choose_probe(experiment: Experiment) -> Experiment:
-    """Give custom data the logistic probe, unless an evaluation is named; the paper's probe is tuned for ImageNet."""
+    """Default to the logistic probe on custom data, because the paper's linear probe is tuned for ImageNet."""
     facts = find_dataset(experiment.evaluate_on or experiment.data or "", data_folder())
     is_named = "evaluate" in experiment.origins or experiment.evaluate != DEFAULT_EVALUATION
     if facts and facts.is_custom and not is_named:
@@ -171,7 +171,7 @@ def choose_probe(experiment: Experiment) -> Experiment:
 
 
 def _name_options(changes: Mapping[str, Any]) -> dict[str, str]:
-    """Return the option of the command line that each dotted key comes from, for error messages."""
+    """Return the command-line option that each dotted key comes from, for error messages."""
     origins = {}
     for key, value in changes.items():
         option = _OPTIONS.get(key, f"--{key.replace('_', '-')}")
@@ -183,7 +183,7 @@ def _name_options(changes: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _name_experiment(target: Experiment, changed: Experiment) -> str:
-    """Return the name of a target, followed by what modifiers have changed: `table5b-epochs100`, `table3-with-mine`."""
+    """Return the target's name followed by what the options change: `table5b-epochs100`, `table3-with-mine`."""
     parts = _name_rows(target, changed)
     for key in ("data", "evaluate_on"):
         if getattr(changed, key) != getattr(target, key):
@@ -199,7 +199,7 @@ def _name_experiment(target: Experiment, changed: Experiment) -> str:
             parts.append(_name_setting(changed, setting))
     if changed.search and not target.search:
         parts.append("search")
-    if len(parts) == 1 and (target.is_packaged or not target.name):  # their own names are taken
+    if len(parts) == 1 and (target.is_packaged or not target.name):  # the plain name is reserved
         parts.append("changed" if target.name else "run")
     return "-".join(parts)[:MAX_NAME_LENGTH]
 

@@ -1,6 +1,6 @@
 """Find the files in experiments/ by their kind and name, and a user's files by their paths.
 
-A word that could mean two things, such as a folder and a dataset, is refused with a spelling for each.
+An ambiguous name, such as a folder that is named like a dataset, is an error that shows how to spell each meaning.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root, display_path, output_root
 from harness.specs.datasets import find_dataset
 
-PAPER_PROFILE = "imagenet"  # the profile that converts nothing
-# the kinds of files in experiments/; each kind has its own folder, which is named like the kind
+PAPER_PROFILE = "imagenet"  # the profile that scales nothing down
+# the kinds of files in experiments/, which are also the names of their folders
 FileKind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
 
 _SINGULAR: dict[FileKind, str] = {
@@ -29,16 +29,16 @@ _SINGULAR: dict[FileKind, str] = {
     "evaluations": "evaluation",
     "profiles": "profile",
     "tables": "table",
-    "views": "file of views",
+    "views": "views file",
     "imported": "imported encoder",
 }
-# the path of a YAML or Python file; `views.yaml.first` names a part of one
+# the path of a YAML or Python file; `views.yaml.first` selects one view of a file
 _FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.first|\.second|)")
-_VERSION = re.compile(r"@[0-9a-f]{8}$")  # follows the name of an import from a file that has given another before
-# the last parts of the keys whose values may name such a file
+_VERSION = re.compile(r"@[0-9a-f]{8}$")  # suffix of an encoder that was imported again after its file changed
+# the last parts of the keys whose values may be file paths
 FILE_KEYS = ("extends", "recipe", "evaluate", "evaluation", "method", "methods", "views", "view", "augmentations")
 USUAL_RECIPES = {"byol": "byol_r50_300ep", "simclr": "simclr_r50_300ep", "raft": "raft"}  # by method
-# for each kind of evaluation, the file that its name stands for
+# the default file for each kind of evaluation
 USUAL_EVALUATIONS = {
     "linear": "linear_imagenet",
     "knn": "knn_imagenet",
@@ -52,7 +52,7 @@ _USUAL_FILES = {"recipes": USUAL_RECIPES, "evaluations": USUAL_EVALUATIONS}
 DATASET_PREFIX = "dataset:"
 IMPORT_PREFIX = "imported/"
 EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
-SOURCES_FOLDER = "sources"  # in HARNESS_HOME; for each dataset that `--data` has made, a file with its source
+SOURCES_FOLDER = "sources"  # in HARNESS_HOME; records the source of each dataset that `--data` created
 
 
 def is_file_name(reference: object) -> bool:
@@ -60,7 +60,7 @@ def is_file_name(reference: object) -> bool:
 
 
 def short_name(reference: object) -> str:
-    """Return a name or a value as a part of a cell's id; of a file, only its stem."""
+    """Format a name or value for use in a cell id. A path is reduced to its stem."""
     file = _FILE.fullmatch(str(reference))
     text = Path(file[1]).stem + file[2] if file else str(reference)
     text = _VERSION.sub("", text)
@@ -68,7 +68,7 @@ def short_name(reference: object) -> str:
 
 
 def map_values(data: Any, keys: Collection[str], convert: Callable[[str, str], str], key: str = "") -> Any:
-    """Return nested data with `convert(key, text)` in place of each text whose dotted key ends in one of `keys`."""
+    """Apply `convert(key, text)` to each string in nested data whose dotted key ends in one of `keys`."""
     if isinstance(data, dict) and key != "labels":
         return {name: map_values(value, keys, convert, str(name)) for name, value in data.items()}
     if isinstance(data, list | tuple):
@@ -79,7 +79,7 @@ def map_values(data: Any, keys: Collection[str], convert: Callable[[str, str], s
 
 
 def map_files(data: Any, convert: Callable[[Path], object]) -> Any:
-    """Return the content of a YAML file with `convert(path)` in place of each file that it names."""
+    """Apply `convert(path)` to each file path in the content of a YAML file."""
 
     def convert_file(_key: str, text: str) -> str:
         match = _FILE.fullmatch(text)
@@ -92,7 +92,7 @@ def map_files(data: Any, convert: Callable[[Path], object]) -> Any:
 
 
 def locate_files(data: Any, folder: Path) -> Any:
-    """Return the content of a YAML file with absolute paths in place of those that are relative to `folder`."""
+    """Make the file paths in the content of a YAML file absolute, resolving them against `folder`."""
     return map_files(data, lambda path: os.path.abspath(folder / os.path.expanduser(path)))
 
 
@@ -102,7 +102,7 @@ def folder_for_kind(kind: FileKind) -> Path:
 
 
 def is_in_our_files(where: str) -> bool:
-    """Return whether a file and line belong to one of our recipes, evaluations, views files or tables."""
+    """Return whether an origin is in a built-in recipe, evaluation, views file or table."""
     kinds: tuple[FileKind, ...] = ("recipes", "evaluations", "views", "tables")
     return where.startswith(tuple(f"{display_path(folder_for_kind(kind))}/" for kind in kinds))
 
@@ -122,7 +122,7 @@ def _folders_to_search(kind: FileKind) -> list[Path]:
 def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
     """Read experiments/<kind>/<name>.yaml, or the file with the path `name`; an error suggests an existing name.
 
-    `where` is the file and line that contain the name, or None if the user typed the name.
+    `where` is the file and line that contain the name, or None if the name comes from the command line.
     """
     if is_file_name(name):
         document = read_user_file(name, where)
@@ -139,14 +139,14 @@ def read_user_file(name: str, where: str | None = None) -> YamlDocument:
     """Read the YAML file with the path `name` as it is written."""
     path = Path(os.path.abspath(name))
     if not os.path.isfile(path) or path.name.endswith(".py"):
-        problem = "is no YAML file" if os.path.exists(path) else "does not exist"
+        problem = "is not a YAML file" if os.path.exists(path) else "does not exist"
         place = f"{where}: " if where else ""
         raise ConfigError(f"{place}{display_path(path)} {problem}")
     return read_yaml(path)
 
 
 def _name_base(kind: FileKind, data: dict[str, Any]) -> dict[str, Any]:
-    """Let `extends: byol` or solo-learn's `method: byol` in a recipe, and `extends: knn`, name the usual file."""
+    """Resolve `extends: byol`, `extends: knn` and solo-learn's `method: byol` to the default built-in file."""
     key = "method" if kind == "recipes" and "extends" not in data else "extends"
     word = str(data.get(key))
     if word not in _USUAL_FILES.get(kind, {}):
@@ -155,7 +155,7 @@ def _name_base(kind: FileKind, data: dict[str, Any]) -> dict[str, Any]:
 
 
 def find_usual_file(kind: FileKind, word: str) -> str:
-    """Return the file that a method or a kind of evaluation stands for; any other word is returned unchanged."""
+    """Return the default file for a method or a kind of evaluation. Return any other name unchanged."""
     usual = _USUAL_FILES.get(kind, {})
     if word in usual and word not in experiment_file_names(kind):
         return usual[word]
@@ -163,9 +163,9 @@ def find_usual_file(kind: FileKind, word: str) -> str:
 
 
 def read_with_bases(kind: FileKind, name: str, where: str | None = None) -> dict[str, YamlDocument]:
-    """Return a file of experiments/, the file that it `extends`, the one that this one extends and so on, by name.
+    """Return a file and its chain of `extends`, by name. The root file comes last.
 
-    `where` is the file and line that contain the name, or None if the user typed the name.
+    `where` is the file and line that contain the name, or None if the name comes from the command line.
     """
     document = read_experiment_file(kind, name, where)
     chain = {name: document}
@@ -192,7 +192,7 @@ def experiment_file_names(kind: FileKind) -> list[str]:
 
 
 def check_images_word(word: str, folder: Path, where: str) -> None:
-    """Raise ConfigError if a word names a folder inside `folder`, and a dataset that was not made from it."""
+    """Raise ConfigError if a name matches both a subfolder of `folder` and a dataset from a different source."""
     if not ((folder / word).is_dir() and find_dataset(word, data_folder())):
         return
     source, _ = recall_source(word)
@@ -201,13 +201,13 @@ def check_images_word(word: str, folder: Path, where: str) -> None:
 
 
 def remember_source(dataset: str, path: str, listing: str) -> None:
-    """Note the path of the images of which a dataset is the copy, and the hash of their listing."""
+    """Record the path of a dataset's source images, and the hash of their file listing."""
     remedy = "set HARNESS_HOME to a writable folder"
     write_user_file(home_folder() / SOURCES_FOLDER / dataset, os.fsencode(f"{path}\0{listing}"), remedy)
 
 
 def recall_source(dataset: str) -> tuple[str, str]:
-    """Return the path and the hash that were noted for a dataset; each is empty if it is unknown."""
+    """Return the recorded source path and listing hash of a dataset, or empty strings if they are unknown."""
     file = home_folder() / SOURCES_FOLDER / dataset
     content = file.read_bytes() if file.is_file() else b""
     path, _, listing = os.fsdecode(content).partition("\0")
@@ -215,7 +215,7 @@ def recall_source(dataset: str) -> tuple[str, str]:
 
 
 def check_encoder_word(word: str, folder: Path, where: str) -> None:
-    """Raise ConfigError if a word names several of a file in `folder`, a named import and a saved experiment."""
+    """Raise ConfigError if a name is ambiguous between a file, an imported encoder and a saved experiment."""
     if "/" in word or not word:
         return
     meanings = {}
@@ -231,4 +231,4 @@ def check_encoder_word(word: str, folder: Path, where: str) -> None:
 
 def _refuse(word: str, meanings: dict[str, str], where: str) -> None:
     spellings = ", or ".join(f"{spelling} for {meaning}" for meaning, spelling in meanings.items())
-    raise ConfigError(f"{where}: '{word}' has more than one meaning", f"write {spellings}")
+    raise ConfigError(f"{where}: '{word}' is ambiguous", f"write {spellings}")

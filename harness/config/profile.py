@@ -1,6 +1,6 @@
-"""Read profiles, which define the scale of the experiments, and convert the paper's settings to this scale.
+"""Read profiles, and scale the paper's settings down to a profile's compute budget.
 
-A profile's rules are written for our recipes. `adapt_rules` fits them to the changes of a method or a cell.
+A profile's rules are written for the built-in recipes. `adapt_rules` adapts them to a method's or a cell's changes.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from harness.specs.kinds import find_kinds
 from harness.specs.pretraining_checks import ENCODER_NAMES
 
 PRECISION_VARIABLE = "HARNESS_PRECISION"
-EVERY_NAME = ".*."  # in the key of a conversion, this stands for each entry of a mapping, which may have none
-# each rule, and the setting that it converts
+EVERY_NAME = ".*."  # wildcard in a rule's key, which matches each entry of a (possibly empty) mapping
+# the rules that depend on the training length, and the setting that each rule scales
 LENGTH_RULES = {"travel": "optimizer.trust_coefficient", "horizon": "objective.tau_base"}
 SELECTABLE_PRECISIONS = ("bfloat16", "float16", "float32")
 _LENGTHS = ("schedule.epochs", "schedule.warmup_epochs")
@@ -39,7 +39,7 @@ _METHOD = "objective.method.name"
 
 @dataclass(frozen=True, kw_only=True)
 class SettingConversion:
-    """How a profile converts one setting from the paper's scale to its own scale.
+    """How a profile scales down one setting.
 
     Exactly one attribute besides `floor` and `when` is set. If the setting is a list, `value` replaces the whole list,
     and all other conversions apply to each element of the list.
@@ -52,11 +52,11 @@ class SettingConversion:
         factor: the new value is this number times the cell's value.
         floor: the smallest new value that `factor` can give. With `floor`, the new value is rounded to a whole number.
         complement: the new value is 1 - (this number) * (1 - the cell's value); used for the decay rate of the target
-            network. 0 stays 0.
-        travel, horizon: what LARS's trust (or the rate of another optimizer) and the decay rate of the target network
-            must give, whatever the number of updates; see training_length.py.
-        when: the values that a cell must have at the paper's scale, so that this conversion applies. For other cells,
-            the next conversion of the same setting applies; if there is none, they keep the paper's value.
+            network's exponential moving average (EMA). 0 stays 0.
+        travel, horizon: scale the LARS trust coefficient (or another optimizer's learning rate) and the EMA decay rate
+            with the number of steps. training_length.py defines both terms.
+        when: the conversion applies only to cells with these values at the paper's scale. Other cells use the next
+            conversion of the same setting, or keep the paper's value if there is none.
 
     """
 
@@ -72,7 +72,7 @@ class SettingConversion:
 
     @property
     def follows_length(self) -> bool:
-        """Return whether this conversion needs the final number of updates, and so comes last."""
+        """Return whether this conversion needs the final number of steps, and must therefore be applied last."""
         return bool(self.travel or self.horizon)
 
     def applies_to(self, settings: LayeredConfig) -> bool:
@@ -80,36 +80,36 @@ class SettingConversion:
 
 
 class Rule(NamedTuple):
-    """A conversion, with the file and line that state it."""
+    """A conversion, with the file and line that define it."""
 
     conversion: SettingConversion
     where: str
 
 
 Conversions = dict[str, SettingConversion]  # by the dotted key of a setting
-Rules = dict[str, list[Rule]]  # by the dotted key of a setting; the first rule that applies converts it
+Rules = dict[str, list[Rule]]  # by dotted key; the first matching rule is used
 
 
 @dataclass(frozen=True, kw_only=True)
 class ProfileFile:
-    """The content of experiments/profiles/<name>.yaml, which defines the scale at which recipes are executed.
+    """The content of experiments/profiles/<name>.yaml, which defines the scale at which recipes are run.
 
-    A profile may also have a section for pretraining and for each kind of evaluation, which says how other settings are
-    converted. These sections take precedence over `datasets`, `image_size` and `precision`, which hold for all kinds.
+    A profile may also have a section of rules for pretraining and for each kind of evaluation. These sections take
+    precedence over `datasets`, `image_size` and `precision`, which apply to all kinds of run.
 
     Attributes:
         machine: the machine in experiments/machines.yaml for which costs are estimated.
-        extends: another profile, whose conversions apply to all settings that this profile does not convert.
-        datasets: the datasets that replace public ones, by the names of these.
-        synthetic_datasets: whether all other public datasets are replaced by small generated ones, also in Table 10.
-        image_size: the side in pixels for pretraining, and the most for an evaluation that states a size of its own.
-        precision: the precision of every run that has a choice.
-        own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
-        methods: the same for a custom method, by the name of its class or function, if it has these settings.
-        seeds: how many seeds the papers' tables get unless `--seeds` is given; None for as many as in the paper.
-        tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
-            are those of the paper or were chosen on validation images.
-        notes: for some tables, what stands below them at this profile, unless a user has changed them.
+        extends: a base profile, whose rules apply to the settings that this profile does not cover.
+        datasets: maps public datasets to their replacements.
+        synthetic_datasets: whether all other public datasets are replaced by synthetic datasets, including in Table 10.
+        image_size: the pretraining image size in pixels, and the upper limit for evaluations with a fixed image size.
+        precision: the precision of every run that has a `precision` setting.
+        own: rules for a single recipe or evaluation, by name. They take precedence over general rules.
+        methods: rules for a custom method, by class or function name. Settings that the method lacks are skipped.
+        seeds: the default number of seeds for built-in tables; None for as many as in the paper.
+        tuned_on: the tables on whose results the hyperparameters were tuned. Empty if they are untuned; None if they
+            come from the paper or were tuned on validation images.
+        notes: a note to print below each of these tables, unless the user has modified the table.
 
     """
 
@@ -129,12 +129,12 @@ class ProfileFile:
     notes: dict[str, str] = field(default_factory=dict)
 
     def section(self, kind: str) -> dict[str, SettingConversion]:
-        """Return how the profile converts the settings of a kind of run, by dotted key."""
+        """Return the profile's rules for a kind of run, by dotted key."""
         conversions: dict[str, SettingConversion] = getattr(self, kind)
         return conversions
 
     def replace_common_settings(self, kind: str, stated: LayeredConfig) -> Iterator[tuple[str, Any, str]]:
-        """Yield the settings that are converted alike in all kinds of run: key, new value, and the key in this file."""
+        """Yield (setting, new value, profile key) for the rules that apply to all kinds of run."""
         dataset = str(stated.get(_DATASET)) if stated.has(_DATASET) else ""
         if dataset in self.datasets:
             yield _DATASET, self.datasets[dataset], f"datasets.{dataset}"
@@ -149,11 +149,11 @@ class ProfileFile:
 
 @dataclass(frozen=True)
 class Profile:
-    """The rules of a profile, followed by those of the profiles that it extends.
+    """The rules of a profile and of the profiles that it extends, in order of precedence.
 
     Attributes:
-        is_chosen: False for the paper's own scale, to which not even HARNESS_PRECISION applies.
-        only: the only setting that is converted; empty for all.
+        is_chosen: False for `PAPER_SCALE`, which also ignores HARNESS_PRECISION.
+        only: restricts the profile to one setting; empty for all settings.
 
     """
 
@@ -163,7 +163,7 @@ class Profile:
 
     @classmethod
     def read(cls, name: str) -> Profile:
-        if is_file_name(name):  # the name of a profile also names its folder of tables
+        if is_file_name(name):  # the profile's name is also used for the output folder
             raise ConfigError(
                 f"the profile {name} is a path", "put the file into experiments/profiles, and give its name"
             )
@@ -174,12 +174,12 @@ class Profile:
         return replace(self, only=key)
 
     def list_rules(self, kind: str, name: str, stated: LayeredConfig) -> Rules:
-        """Return the rules for a recipe or an evaluation; in each file, the more special ones come first."""
+        """Return the rules for a recipe or an evaluation. Within each file, more specific rules come first."""
         rules: Rules = defaultdict(list)
         method = stated.get(_METHOD) if stated.has(_METHOD) else ""
         for file, document in self.files:
             for key, conversion in file.methods.get(method, {}).items():
-                if stated.has(key):  # a person's method of the same name may have other settings
+                if stated.has(key):  # a user's method with the same name may have different settings
                     rules[key].append(Rule(conversion, document.where(f"methods.{method}.{key}")))
             sections = {f"own.{name}": file.own.get(name, {}), kind: file.section(kind)}
             for section, conversions in sections.items():
@@ -199,7 +199,7 @@ def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
 
 
 def _parse_profile(document: YamlDocument) -> tuple[ProfileFile, YamlDocument]:
-    """Return a profile with the full names of its settings, and its file with the lines of these names."""
+    """Return the profile with full setting names, and its document with line numbers for these names."""
     kinds = ("pretrain", *find_kinds())
     profile = document_to_dataclass(_profile_class(kinds), document)
     for dataset in profile.datasets:
@@ -226,7 +226,7 @@ def _parse_profile(document: YamlDocument) -> tuple[ProfileFile, YamlDocument]:
 
 
 def _name_settings(words: Iterable[str], scope: Scope, profile: YamlDocument, section: str) -> dict[str, str]:
-    """Return the word with which a section of a profile names each setting, by the setting's full name."""
+    """Map the full name of each setting in a profile section to its spelling in the file."""
     prefix = EVALUATION_PREFIX if scope.evaluation_names else ""
     names = {resolve_name(prefix + word, scope, profile.where(f"{section}.{word}")): word for word in words}
     return split_views({name.removeprefix(prefix): word for name, word in names.items()})
@@ -244,14 +244,14 @@ def _find_scope(name: str, profile: YamlDocument) -> Scope:
 
 
 def _find_mistake(conversion: SettingConversion, key: str) -> str:
-    """Return what is wrong with the conversion of a setting; empty if nothing is."""
+    """Return why a rule is invalid, or an empty string if it is valid."""
     options = [option.name for option in fields(conversion) if option.name not in ("floor", "when")]
     given = [name for name in options if getattr(conversion, name) is not None]
     if len(given) != 1 or (conversion.floor is not None and given != ["factor"]):
         return f"give exactly one of {join_words(options)}; floor requires factor"
     (option,) = given
     if option in LENGTH_RULES and (key != LENGTH_RULES[option] or getattr(conversion, option) <= 0):
-        return f"{option} must be above 0, and converts only {LENGTH_RULES[option]}"
+        return f"{option} must be above 0, and applies only to {LENGTH_RULES[option]}"
     return ""
 
 
@@ -263,10 +263,10 @@ def _profile_class(kinds: tuple[str, ...]) -> type[ProfileFile]:
 
 
 def choose_rules(rules: Rules, stated: LayeredConfig, noun: str) -> dict[str, Rule]:
-    """Return the first rule that applies to each setting that is to be converted.
+    """Return the first matching rule for each setting that the profile scales.
 
     Args:
-        rules: those of the profile; a key may stand for several settings.
+        rules: the profile's rules. A key with a wildcard may match several settings.
         stated: a recipe or an evaluation at the paper's scale, with the changes of a cell.
         noun: `recipe` or `evaluation`, for error messages.
 
@@ -287,7 +287,7 @@ def choose_rules(rules: Rules, stated: LayeredConfig, noun: str) -> dict[str, Ru
 
 
 def convert_settings(stated: LayeredConfig, base: LayeredConfig, rules: Mapping[str, Rule]) -> LayeredConfig:
-    """Return the settings at the profile's scale, except those that follow the length of the training."""
+    """Return the scaled-down settings. Rules that depend on the training length are applied later."""
     converted = stated.copy()
     for key, (conversion, where) in rules.items():
         value = stated.get(key)
@@ -299,14 +299,14 @@ def convert_settings(stated: LayeredConfig, base: LayeredConfig, rules: Mapping[
 
 
 def _is_of_user(key: str, value: Any) -> bool:
-    """Return whether a value is a dataset or a backbone of the user; profiles replace only those of the paper."""
+    """Return whether a value is a custom dataset or backbone, which profiles never replace."""
     if key == _DATASET:
         return isinstance(value, str) and not is_public(value)
     return key == "model.encoder" and value not in ENCODER_NAMES
 
 
 def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:
-    """Return the keys of `config` that a key such as `data.views.further.*.flip_prob` stands for."""
+    """Return the keys of `config` that a key such as `data.views.further.*.flip_prob` matches."""
     section, _, setting = pattern.partition(EVERY_NAME)
     if not (config.has(section) and isinstance(config.get(section), Mapping)):
         return []
@@ -317,7 +317,7 @@ def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:
 def apply_chosen_precision(config: LayeredConfig) -> None:
     """Replace bfloat16 by the precision that HARNESS_PRECISION names; runs that need more bits keep their precision."""
     chosen = os.environ.get(PRECISION_VARIABLE)
-    if not chosen:  # `make` passes an empty text for each variable that is not set
+    if not chosen:  # `make` passes an empty string for unset variables
         return
     if chosen not in SELECTABLE_PRECISIONS:
         raise ConfigError(f"{PRECISION_VARIABLE}={chosen}: must be one of {', '.join(SELECTABLE_PRECISIONS)}")
@@ -346,22 +346,22 @@ def _convert_value(value: Any, baseline: Any, conversion: SettingConversion, whe
         scaled = float(f"{value * conversion.factor:.15g}")  # 0.3 * 1.5 must give the same run as 0.45
         return max(round(scaled), conversion.floor) if conversion.floor is not None else scaled
     assert conversion.complement is not None, "_parse_profile rejects conversions that say nothing about the new value"
-    return round(1 - (1 - value) * conversion.complement, 12) if value else value  # 0 is no moving average at all
+    return round(1 - (1 - value) * conversion.complement, 12) if value else value  # 0 means no EMA
 
 
 def adapt_rules(rules: Rules, own: Layer, named: Layer, stated: LayeredConfig, base: LayeredConfig, name: str) -> Rules:
-    """Return a profile's rules, which were written for our recipe `base`, for another recipe.
+    """Adapt a profile's rules, which were written for the built-in recipe `base`, to a derived recipe.
 
-    Epochs and batches are at most those that `base` gets, and are otherwise kept. A number that a table of the profile
-    lacks is converted like the nearest one that it has.
+    Epochs and batch sizes are capped at the scaled-down values of `base`. A number that is missing from a rule's
+    `table` is scaled like the nearest entry.
 
     Args:
         rules: the rules for `base`.
-        own: the values in which the other recipe differs from `base`.
-        named: all values that replace those of `base`, also a cell's and typed ones.
+        own: the values in which the derived recipe differs from `base`.
+        named: all values that replace values of `base`, including the cell's values and the overrides.
         stated: the resulting settings at the paper's scale.
-        base: the recipe that the other one extends.
-        name: that of `base`. It is a user's file only in an experiment of version 0.4, where the rules for LARS apply.
+        base: the recipe that the derived recipe extends.
+        name: the name of `base`. It is a path only in experiments from version 0.4, where the rules for LARS apply.
 
     """
     adapted = dict(rules)
@@ -389,7 +389,7 @@ def _read_optimizer(settings: LayeredConfig) -> object:
 
 
 def _adapt_to_optimizer(rules: Rules, optimizer: object) -> Rules:
-    """Drop the rules that were written for another optimizer; without a trust, the rate gives the profile's travel."""
+    """Drop the rules for a different optimizer. Without LARS, the `travel` rule scales the learning rate."""
     adapted = {key: key_rules for key, key_rules in rules.items() if not key.startswith("optimizer.")}
     travels = [rule for rule in rules.get(LENGTH_RULES["travel"], []) if rule.conversion.travel]
     if travels and optimizer != "lars":
@@ -398,7 +398,7 @@ def _adapt_to_optimizer(rules: Rules, optimizer: object) -> Rules:
 
 
 def adapt_probe_rules(rules: Rules, probe: Layer) -> Rules:
-    """Return a profile's rules for a linear probe in which a method has changed the values `probe`."""
+    """Adapt a profile's rules to a linear probe whose values `probe` were set by a method."""
     adapted = dict(rules)
     for key in probe.keys() & rules.keys():
         adapted[key] = [Rule(_adapt_probe_rule(rule, key, probe[key].value), where) for rule, where in rules[key]]
@@ -406,7 +406,7 @@ def adapt_probe_rules(rules: Rules, probe: Layer) -> Rules:
 
 
 def _adapt_probe_rule(rule: SettingConversion, key: str, value: Any) -> SettingConversion:
-    """Return a rule that keeps a method's smaller batch, and its learning rates beyond the ends of a profile's grid."""
+    """Return a rule that keeps a method's smaller batch size, and its learning rates outside the profile's range."""
     if rule.value and key == "learning_rates":
         beyond = [rate for rate in value if not min(rule.value) <= rate <= max(rule.value)]
         return replace(rule, value=[*rule.value, *beyond])
@@ -423,7 +423,7 @@ def _adapt_rule(rule: SettingConversion, key: str, value: object, base: LayeredC
 
 
 def _complete_table(rule: SettingConversion, key: str, values: Sequence[object]) -> SettingConversion:
-    """Return a rule whose table converts these numbers like the nearest that it has; epochs, by the same ratio."""
+    """Extend a rule's table to `values`, using the nearest entry's value or, for epochs, its ratio."""
     if rule.table is None:
         return rule
     known = _list_positive_integers(list(rule.table))

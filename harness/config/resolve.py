@@ -1,7 +1,7 @@
 """Resolve the settings of a cell to its specs.
 
-Our recipes, a method and a cell state values at the paper's scale, which the profile scales down. Overrides and the
-values in a user's recipe, evaluation or views file are used as written. Values that follow others are derived last.
+Built-in recipes, methods and cells give values at the paper's scale, which the profile scales down. Overrides and
+values in a custom recipe, evaluation or views file are used as written. Dependent values are derived last.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from harness.specs.pretraining_checks import check_pretrain
 from harness.specs.run_key import flatten_settings, is_within_any
 from harness.specs.style import PAPER_STYLE, ViewStyle
 
-LONGEST_WARMUP = 10 / 40  # as a part of the training; that of the shortest recipe in the released code
+LONGEST_WARMUP = 10 / 40  # as a fraction of the epochs; from the shortest recipe in the reference implementation
 ENCODER_IMAGE_SIZE = "encoder"  # an evaluation with this `data.image_size` uses the size of its encoder's pretraining
 
 
@@ -50,7 +50,7 @@ class Folded(NamedTuple):
 
 def fold_layers(layers: Layers, profile: Profile) -> Folded:
     """Merge the layers at the paper's scale, scale the result, and merge the values that are used as written."""
-    # Named views come before the profile, which scales what they take over from our own files.
+    # Views files are merged first, because the profile scales the values that they inherit from built-in files.
     literal_views, literal = _separate_named_views(layers.literal)
     override_views, overrides = _separate_named_views(layers.overrides)
     stated = _merge(layers.base, layers.own, layers.probe, literal_views, layers.cell, override_views)
@@ -72,7 +72,7 @@ def _separate_named_views(layer: Layer) -> tuple[Layer, Layer]:
 
 
 def _override(settings: LayeredConfig, values: Layer, rules: dict[str, Rule]) -> LayeredConfig:
-    """Return settings with values that no profile scales, and delete the rules for these settings from `rules`."""
+    """Merge values that the profile must not scale, and delete their rules from `rules`."""
     following = {key: one for key, one in _list_following(settings, values) if key not in values}
     overridden = following | values
     for key in list(rules):
@@ -82,19 +82,19 @@ def _override(settings: LayeredConfig, values: Layer, rules: dict[str, Rule]) ->
 
 
 def _list_following(settings: LayeredConfig, overrides: Layer) -> Iterator[tuple[str, Stated]]:
-    """Yield the values that keep their relation to an override; the check of all settings reports wrong ones."""
-    values = settings.flatten() if overrides else {}  # the papers' tables, which type nothing, have many cells
+    """Yield the dependent values that change together with an override. Invalid values are reported later."""
+    values = settings.flatten() if overrides else {}  # for speed: built-in tables have many cells and no overrides
     batch = overrides.get(BATCH_SIZE)
     if batch and values.get(BN_BATCH_SIZE) == values.get(BATCH_SIZE):
         yield BN_BATCH_SIZE, batch
     if projector := overrides.get("model.projector"):
         match values.get("model.predictor"), projector.value:
-            case [*hidden, _], [*_, output]:  # a prediction is as wide as a projection
+            case [*hidden, _], [*_, output]:  # predictions and projections have the same dimension
                 yield "model.predictor", Stated([*hidden, output], projector.where)
 
 
 def build_pretraining(settings: LayeredConfig, layers: Layers, profile: Profile) -> PretrainSpec:
-    """Return a checked pretraining that still has the values of settings without effect."""
+    """Return a validated pretraining spec that still contains its inactive settings."""
     named = layers.cell | layers.overrides
     if named.keys().isdisjoint(ENCODER_SETTINGS):  # otherwise, the user's recipe describes another encoder
         named = layers.literal | named
@@ -120,11 +120,11 @@ def _inherit_style(settings: LayeredConfig, layers: Layers, style: ViewStyle) ->
 
 
 def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
-    """Return a pretraining with seed 0."""
+    """Return the canonical pretraining spec, with seed 0."""
     _, rules, settings = fold_layers(layers, profile)
     spec = build_pretraining(settings, layers, profile).canonical()
 
-    # these conversions need the final number of updates
+    # these conversions need the final number of steps
     following = {key: rule.conversion for key, rule in rules.items() if rule.conversion.follows_length}
     if not following:
         return spec
@@ -136,14 +136,14 @@ def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
 def resolve_evaluation(
     layers: Layers, profile: Profile, encoder_size: int, keeps_size: bool, encoder_style: ViewStyle = PAPER_STYLE
 ) -> EvaluationConfig:
-    """Return an evaluation that does not name its encoder yet.
+    """Return an evaluation config that is not yet bound to an encoder.
 
     Args:
         layers: the settings of the evaluation.
-        profile: the scale.
-        encoder_size: the side in pixels of the images on which the encoder was trained.
-        keeps_size: whether this size replaces that of the evaluation and the profile, as for an imported encoder.
-        encoder_style: the style in which the encoder was trained.
+        profile: the profile that scales the evaluation down.
+        encoder_size: the image size at which the encoder was trained, in pixels.
+        keeps_size: whether `encoder_size` overrides the evaluation and the profile, as for an imported encoder.
+        encoder_style: the augmentation style and interpolation with which the encoder was trained.
 
     """
     stated, _, settings = fold_layers(layers, profile)
@@ -158,7 +158,7 @@ def resolve_evaluation(
 def build_evaluation(
     settings: LayeredConfig, layers: Layers, encoder_size: int, encoder_style: ViewStyle
 ) -> EvaluationConfig:
-    """Return a checked evaluation that still has the values of settings without effect."""
+    """Return a validated evaluation config that still contains its inactive settings."""
     config_class = find_kinds()[layers.kind]
     names = {setting.name for setting in fields(config_class)}  # type: ignore[arg-type]  # a dataclass
     placeholders = {name: value for name, value in {"seed": 0, "subject": ""}.items() if name in names}
@@ -182,25 +182,25 @@ def _merge(settings: LayeredConfig, *layers: Layer) -> LayeredConfig:
 
 
 def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> dict[str, Rule]:
-    """Return the profile's rule for each setting that it converts."""
+    """Return the profile's rule for each setting that it scales."""
     if layers.is_complete:
         return {}
     rules = profile.list_rules(layers.kind, layers.name, stated)
     own = {key: one for key, one in layers.own.items() if key not in layers.probe and key not in layers.cell}
     named = layers.own | layers.literal | layers.cell | layers.overrides
     rules = adapt_rules(rules, own, named, stated, layers.base, layers.name)
-    if "optimizer.base_lr" in layers.literal:  # LARS multiplies the two, so scaling this would change the step size
+    if "optimizer.base_lr" in layers.literal:  # scaling the trust coefficient would change the user's step size
         rules.pop("optimizer.trust_coefficient", None)
     rules = adapt_probe_rules(rules, {key: one for key, one in layers.probe.items() if key not in layers.cell})
     return choose_rules(rules, stated, "recipe" if layers.kind == "pretrain" else "evaluation")
 
 
 def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -> None:
-    """Limit a warm-up that was chosen for a longer training than the user or the profile has asked for."""
+    """Shorten an inherited warm-up if the user or the profile has reduced the number of epochs."""
     epochs_key = "schedule.epochs"
     warmup_key = "schedule.warmup_epochs"
     if not (settings.has(epochs_key) and settings.has(warmup_key)):
-        return  # the check of all settings reports this
+        return  # validation reports this later
     epochs = settings.get(epochs_key)
     warmup = settings.get(warmup_key)
     if not (isinstance(epochs, int) and isinstance(warmup, int) and epochs > 0):
@@ -217,34 +217,34 @@ def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -
 
 
 def _drop_unused_trust(settings: LayeredConfig, layers: Layers) -> None:
-    """Remove the trust of LARS if a later layer has chosen another optimizer."""
+    """Remove the LARS trust coefficient if a later layer selects a different optimizer."""
     order = ("base", "own", "literal", "cell", "overrides")
     name_key = "optimizer.name"
     trust_key = "optimizer.trust_coefficient"
-    changes = replace(layers, is_complete=False)  # a method also comes later than a complete recipe
+    changes = replace(layers, is_complete=False)  # a method also takes precedence over a standalone recipe
     is_chosen_later = order.index(changes.find_last(name_key)) > order.index(changes.find_last(trust_key))
     if is_chosen_later and settings.has(trust_key) and settings.get(name_key) != "lars":
         settings.set(trust_key, None, settings.where(name_key))
 
 
 def check_learning_rate(layers: Layers) -> None:
-    """Raise ConfigError if the learning rate was stated for another optimizer than the one that trains."""
+    """Raise ConfigError if the optimizer was changed but the learning rate was not."""
     optimizer = Stated(layers.base.get("optimizer.name"), layers.base.where("optimizer.name"))
     rated = optimizer.value
     for layer in (*layers.own_parts, *layers.literal_parts, layers.cell, layers.overrides):
         stated: Layer = {}
-        for key, one in layer.items():  # a key may be that of the whole section
+        for key, one in layer.items():  # a key may set a whole section
             stated |= {name: Stated(value, one.where) for name, value in flatten_settings({key: one.value})}
         optimizer = stated.get("optimizer.name", optimizer)
         if "optimizer.base_lr" in stated:
             rated = optimizer.value
     if rated != optimizer.value and not (rated in ADAMS and optimizer.value in ADAMS):
-        problem = f"optimizer.name: {optimizer.value} would train at the learning rate of {rated}"
-        raise ConfigError(f"{optimizer.where}: {problem}", "set optimizer.base_lr together with it")
+        problem = f"optimizer.name: {optimizer.value} would use a learning rate meant for {rated}"
+        raise ConfigError(f"{optimizer.where}: {problem}", "set optimizer.base_lr as well")
 
 
 def list_metric_names() -> list[str]:
-    """Return the complete names of all metrics, among them those of each file in experiments/evaluations."""
+    """Return the full names of all metrics, including the metrics of each file in experiments/evaluations."""
     names = [metric.name for metric in NAMED_METRICS]
     for file in experiment_file_names("evaluations"):
         *_, root = read_with_bases("evaluations", file).values()

@@ -1,6 +1,6 @@
-"""Save an experiment under its name, with copies of its files. A name means what was last run under it.
+"""Save an experiment with copies of its files. A name refers to the definition that was last run under it.
 
-Runs are found by their keys, so a new definition takes the place of the old one without losing any result.
+Results are stored by run key, so replacing a definition loses no results.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from harness.core.text import join_words, print_notice
 from harness.specs.code_file import hash_source
 from harness.specs.datasets import dataset_facts
 
-REPORT_FOLDER = "report"  # takes the place of the profile if the runs are the same at every profile
+REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do not depend on the profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
-SAVED_FILE = "saved.json"  # in that folder too: when its definition was saved, by the hash of the definition's file
+SAVED_FILE = "saved.json"  # in the same folder; maps the hash of the definition to the time when it was saved
 _WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", "old_names", *DISPLAY_KEYS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
@@ -48,21 +48,21 @@ _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
 
 @dataclass(frozen=True)
 class Original:
-    """A person's file as it was when it was saved: the path of its copy in the experiment's folder, and its hash."""
+    """A user's file at the time of saving: the path of its copy in the experiment's folder, and its hash."""
 
     copy: str
     digest: str
 
 
 class FileCopies:
-    """The copies of the files that experiments name.
+    """Copies of the files that experiments refer to.
 
-    The path of a copy has the hash of its content, or of its code, so experiments are equal only if their files are.
+    The path of a copy contains a hash of its content or code, so experiments are equal only if their files are equal.
 
     Attributes:
         contents: the content of each copy, by its relative path.
-        originals: the person's files from which they stem, by their absolute paths.
-        imports: what the copies of recipes call their encoders, in place of files and models.
+        originals: the user's original files, by absolute path.
+        imports: the names of imported encoders, which replace file and model references in the copied recipes.
 
     """
 
@@ -72,7 +72,7 @@ class FileCopies:
         self.originals: dict[str, Original] = {}
 
     def add_files(self, data: Any, root: str = "", inside: Sequence[Path] = ()) -> Any:
-        """Return data that names copies of its files; `root` leads to the folder that will hold the copies."""
+        """Copy the files that `data` refers to, and return `data` with the new paths, prefixed by `root`."""
 
         def copy(path: Path) -> str:
             if path in inside:
@@ -107,26 +107,26 @@ class FileCopies:
         _write_if_changed(folder / ORIGINALS_FILE, json.dumps(originals, indent=1).encode())
 
     def refer_to_copies(self, experiment: Experiment, folder: Path) -> Experiment:
-        """Return an experiment that names the copies of its files in a folder, and so depends on no original."""
+        """Return an experiment that refers to the copies in `folder`, and no longer depends on the originals."""
         self.imports = self.imports | experiment.imports
         data = self.add_files(asdict(replace(experiment, origins={}, files=(), imports={})), f"{folder}/")
         return replace(from_dict(Experiment, data), origins=experiment.origins)
 
 
 def experiment_folder(experiment: Experiment, variant: str) -> Path:
-    """Return the folder that a custom experiment has for a profile, which may have an ending such as `-from-FILE`."""
+    """Return a custom experiment's output folder. `variant` is a profile, optionally with a suffix: `-from-FILE`."""
     ignores_profile = experiment.values == "recipe" and variant in profile_names()
     return experiments_folder() / experiment.name / (REPORT_FOLDER if ignores_profile else variant)
 
 
 def list_changes(experiment: Experiment) -> list[str] | None:
-    """Return the keys in which an experiment differs from the one that is saved under its name; None if none is."""
+    """Return the keys in which an experiment differs from its saved definition, or None if it was never saved."""
     file = experiments_folder() / experiment.name / EXPERIMENT_FILE
     if not (shared_path_exists(file.parent) and shared_path_exists(file)):
         return None
     now = FileCopies(experiment.imports).add_files(experiment.to_dict())
     try:
-        # a person may have spelled out defaults, or copied the folder
+        # the user may have spelled out defaults, or copied the folder
         before = FileCopies().add_files(replace(read_experiment(file), name=experiment.name).to_dict())
     except ConfigError:  # a damaged definition is replaced like any other
         return list(now)
@@ -134,9 +134,9 @@ def list_changes(experiment: Experiment) -> list[str] | None:
 
 
 def read_saving_time(name: str) -> float | None:
-    """Return when the definition that a name has now was saved, in seconds since 1970.
+    """Return the Unix time at which an experiment's current definition was saved.
 
-    Return None if the name has no definition, or one that was edited by hand or saved by version 0.4.
+    Return None if there is no definition, or if it was edited by hand or saved by version 0.4.
     """
     folder = experiments_folder() / name
     try:
@@ -147,27 +147,27 @@ def read_saving_time(name: str) -> float | None:
 
 
 def is_superseded(experiment: Experiment) -> bool:
-    """Return whether the name of an experiment means other runs than it has."""
+    """Return whether the definition saved under an experiment's name has different runs."""
     changes = list_changes(experiment) or []
     return any(key not in _WORDING_KEYS for key in changes)
 
 
 def list_own_texts(experiment: Experiment) -> list[str]:
-    """Return the texts that were typed as options, or that stand in the experiment which was run here under this name.
+    """Return the trusted labels, legend and caption: from options, or from the locally saved experiment.
 
-    Any other text may be a stranger's: that of a results file, of MLflow, or of a file that is only looked at.
+    Other text is untrusted, because it may come from a results file, from MLflow, or from a file that was never run.
     """
     texts = {key: text for key, text in experiment.texts.items() if text}
     saved: Collection[str] = ()
     file = experiments_folder() / experiment.name / EXPERIMENT_FILE
     if texts and shared_path_exists(file.parent) and shared_path_exists(file):
-        with suppress(ConfigError):  # a damaged definition vouches for nothing
+        with suppress(ConfigError):  # trust nothing in a damaged definition
             saved = read_experiment(file).texts.values()
     return [text for key, text in texts.items() if text in saved or experiment.origins.get(key) in _TEXT_OPTIONS]
 
 
 def describe_saving(experiment: Experiment) -> str:
-    """Say what saving does to the name of an experiment."""
+    """Describe whether saving creates, changes or continues an experiment."""
     changes = list_changes(experiment)
     if changes is None:
         return f"this starts the new experiment '{experiment.name}'"
@@ -177,9 +177,9 @@ def describe_saving(experiment: Experiment) -> str:
 
 
 def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
-    """Save an experiment, and note that it is started at the profile of its runs.
+    """Save an experiment's definition, copies of its files, and the properties of its custom datasets.
 
-    Return the file in which a different earlier definition is kept, if there was one.
+    Return the backup of the previous definition, or None if no definition was replaced.
     """
     folder = experiments_folder() / experiment.name
     copies = FileCopies(experiment.imports)
@@ -200,7 +200,7 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
 
 
 def _write_definition(folder: Path, definition: bytes) -> None:
-    """Write a changed definition and the time; copying the folder would change a file's modification time."""
+    """Write a changed definition with a timestamp. The file's mtime would not survive copying the folder."""
     if _has_content(folder / EXPERIMENT_FILE, definition):
         return
     times = {hashlib.sha256(definition).hexdigest(): time.time()}
@@ -209,7 +209,7 @@ def _write_definition(folder: Path, definition: bytes) -> None:
 
 
 def _keep_earlier_definition(folder: Path) -> Path:
-    """Copy the definition to a file beside it, where the paths of its copies still hold; `harness run` takes it."""
+    """Back up the definition in the same folder, so that its relative paths stay valid for `harness run`."""
     number = 1
     while shared_path_exists(folder / f"earlier-{number}.yaml"):
         number += 1
@@ -219,24 +219,24 @@ def _keep_earlier_definition(folder: Path) -> Path:
 
 
 def _withdraw_winners(folder: Path) -> None:
-    """Take its name from the experiment that tests the winners of a search, until these are known again."""
+    """Retire the experiment that tests a search's best trials, until the changed search has finished."""
     if shared_path_exists(folder / EXPERIMENT_FILE):
         _keep_earlier_definition(folder)
         (folder / EXPERIMENT_FILE).unlink()
 
 
 def _list_own_files(experiment: Experiment) -> dict[str, Original]:
-    """Return the person's files that declare an experiment, or that did when it was saved."""
+    """Return the user's files that declare an experiment, or that declared it when it was saved."""
     if experiment.was_saved:
         return _read_originals(experiments_folder() / experiment.name, EXPERIMENT_FILE)
     return {file: Original(EXPERIMENT_FILE, _hash_file(Path(file))) for file in experiment.files}
 
 
 def _read_originals(folder: Path, copy: str) -> dict[str, Original]:
-    """Return the files from which a copy in a folder stems."""
+    """Return the original files of a copy in an experiment's folder."""
     try:
         originals = from_dict(dict[str, Original], json.loads(read_file(folder / ORIGINALS_FILE)))
-    except (FileNotFoundError, ValueError):  # they serve only a warning
+    except (FileNotFoundError, ValueError):  # the originals are needed only for a warning
         return {}
     return {path: original for path, original in originals.items() if original.copy == copy}
 
@@ -250,14 +250,14 @@ def _write_datasets(folder: Path, expansion: ExpandedTable) -> None:
 
 
 def warn_of_changed_files(experiment: Experiment) -> None:
-    """Name each file that has changed since a saved experiment got its copy."""
+    """Warn about each file that has changed since it was copied into a saved experiment."""
     copies = FileCopies()
     copies.add_files(experiment.to_dict())
     for path, original in (copies.originals | _list_own_files(experiment)).items():
         with suppress(ConfigError, FileNotFoundError):  # an experiment does not need its originals
             if _hash_file(Path(path)) != original.digest:
                 problem = f"{display_path(Path(path))} has changed since {experiment.name} was saved with a copy of it"
-                print_notice(f"{problem}; to use the change, name the file again")
+                print_notice(f"{problem}; to use the new version, pass the file again")
 
 
 def _hash_file(path: Path) -> str:

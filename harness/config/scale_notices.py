@@ -33,25 +33,25 @@ def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
         file = Path(cell.recipe).name
         length = describe_training([spec], [replicate])
         yield (
-            f"The profile {expansion.profile} scales nothing in {file}, because it extends none of our recipes: "
+            f"The {expansion.profile} profile does not scale down {file}, which does not extend a built-in recipe: "
             f"it trains {spec.model.encoder} at {spec.data.image_size} px for {length}. "
-            "Our evaluations are still scaled."
+            "Built-in evaluations are still scaled down."
         )
         if cell.method and cell.method.recipe:
-            yield f"The recipe of {cell.method.name} replaces {join_words(cell.method.recipe)} in {file}."
+            yield f"The recipe of {cell.method.name} overrides {join_words(cell.method.recipe)} in {file}."
 
 
 def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
     for cell in expansion.custom_cells.values():
         if cell.overruled:
-            yield f"The table decides {join_words(cell.overruled)}, not the recipe of {cell.label}."
+            yield f"The table overrides {join_words(cell.overruled)} in the recipe of {cell.label}."
 
 
 def describe_unequal_lengths(expansion: ExpandedTable) -> list[str]:
     """Return a warning if the recipes of compared rows have different epochs or datasets."""
     experiment = expansion.experiment
     if experiment.table and not any(is_file_name(cell.recipe or cell.method) for cell in experiment.cells):
-        return []  # the paper has chosen the lengths of its rows, and custom rows get BYOL's
+        return []  # the paper sets the training length of its rows, and custom rows use BYOL's
     lengths: dict[str, str] = {}
     for replicate in expansion.replicates:
         cell = expansion.declared[replicate.cell]
@@ -67,4 +67,4 @@ def describe_unequal_lengths(expansion: ExpandedTable) -> list[str]:
     if len(lengths) < 2:
         return []
     rows = "; ".join(f"{row}: {length}" for length, row in lengths.items())
-    return [f"Warning: the training lengths differ ({rows}). Use --set epochs=N and --data for an equal comparison."]
+    return [f"Warning: the training lengths differ ({rows}). Use --set epochs=N and --data for a fair comparison."]

@@ -1,4 +1,4 @@
-"""Describe what a search looks for, and list the trials that it makes."""
+"""Define the search space of a hyperparameter search, and list its trials."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from harness.core.errors import ConfigError
 
 NUMBER_PATTERN = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(1-)?(log|linear|int):{NUMBER_PATTERN}:{NUMBER_PATTERN}")
-MAX_REPEATED_DRAWS = 100  # after so many draws in a row without a new combination, all count as tried
+MAX_REPEATED_DRAWS = 100  # the search space counts as exhausted after this many consecutive duplicates
 
 
 @dataclass(frozen=True, kw_only=True)
 class SearchConfig:
-    """How the combinations of a sweep are chosen, if they are not listed by the user.
+    """The settings of a hyperparameter search.
 
     Attributes:
         over: for each setting, a range such as `log:0.05:1`, or a list of values.
         trials: the number of combinations, which are the same for every method.
         seeds: the number of new seeds with which each method's best combination is trained.
-        stop_early: whether ASHA gives up trainings that are behind those of the same method.
+        stop_early: whether ASHA stops trials that fall behind other trials of the same method.
 
     """
 
@@ -40,8 +40,7 @@ class SearchRange:
     """A range from which the values of a setting are drawn.
 
     Attributes:
-        distribution: `log` if all ratios are equally likely, `linear` if all differences are; `int` is `linear` for
-            whole numbers.
+        distribution: `log` for log-uniform, `linear` for uniform, or `int` for uniform integers.
         complement: whether the number that is drawn is subtracted from 1, as for a decay rate close to 1.
 
     """
@@ -52,7 +51,7 @@ class SearchRange:
     complement: bool = False
 
     def pick_value(self, share: float) -> float | int:
-        """Return the value of the setting at a share of the range, from 0 to below 1, rounded to three digits."""
+        """Return the value at the quantile `share` in [0, 1), rounded to three significant digits."""
         if self.distribution == "log":
             drawn = self.low * (self.high / self.low) ** share
         elif self.distribution == "linear":
@@ -67,11 +66,10 @@ class SearchRange:
 
 
 def list_trials(search: SearchConfig) -> list[dict[str, Any]]:
-    """Return the combinations that a search tries, each once; fewer than its `trials` if there are no more.
+    """Return the distinct combinations of a search. A small search space may give fewer than `trials`.
 
-    They follow one fixed Sobol sequence, so a search with more trials begins with the same ones. A few independent
-    draws often lie close together, whereas the sequence's first 2^n points fall into each of 2^n equal parts of every
-    range.
+    The trials follow a fixed Sobol sequence, so increasing `trials` keeps the earlier trials. A few random samples
+    often cluster, whereas the first 2^n Sobol points cover each of 2^n equal parts of every range.
     """
     space = parse_search_space(search.over)
     sequence = scipy.stats.qmc.Sobol(len(space), seed=0)
@@ -88,7 +86,7 @@ def list_trials(search: SearchConfig) -> list[dict[str, Any]]:
 
 
 def _pick_values(space: Mapping[str, SearchRange | list[Any]], shares: list[float]) -> dict[str, Any]:
-    """Return for each setting the value at its share of its range or list."""
+    """Return each setting's value at the given quantile of its range or list."""
     values = {}
     for (setting, options), share in zip(space.items(), shares, strict=True):
         if isinstance(options, list):

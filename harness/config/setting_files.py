@@ -26,9 +26,9 @@ from harness.specs.method_file import PROBE_PREFIX, MethodFile, read_method
 from harness.specs.run_key import is_within
 from harness.specs.views import FurtherViews
 
-_IDENTITY_KEYS = ("recipe_version", "kind", "evaluation", "evaluation_version")  # no settings, so they have one name
+_IDENTITY_KEYS = ("recipe_version", "kind", "evaluation", "evaluation_version")  # not settings, so no aliases
 _EXPERIMENT_KEYS = ("evaluate", "methods", "cells", "set", "grid", "paired", "search", "seeds")
-# the table decides the images and the loss of a linear probe
+# the table determines the images and the loss of a linear probe
 _PROBE_SETTINGS = ("optimizer", "learning_rates", "weight_decay", "epochs", "batch_size")
 
 
@@ -40,7 +40,7 @@ class FileSettings(NamedTuple):
 
 
 def read_settings(document: YamlDocument, scope: Scope, prefix: str = "") -> FileSettings:
-    """Return the values of a file without `extends`; `prefix` is what its names leave out, such as `evaluate.`."""
+    """Return a file's values, ignoring `extends`. `prefix`, such as `evaluate.`, is implied before each name."""
     values: dict[str, Any] = {}
     for word, value in _list_values(document.data):
         if word in values:  # once with dots, and once inside its section
@@ -57,7 +57,7 @@ def read_settings(document: YamlDocument, scope: Scope, prefix: str = "") -> Fil
 
 
 def _check_recipe_keys(recipe: YamlDocument) -> None:
-    """Raise ConfigError for what only an experiment or a command can state."""
+    """Raise ConfigError for keys that belong in an experiment file or on the command line."""
     file = display_path(recipe.path)
     for key in map(str, recipe.data):
         if key.partition(".")[0] in _EXPERIMENT_KEYS:
@@ -88,14 +88,14 @@ def _replaces_mapping(key: str, value: Mapping[str, Any]) -> bool:
 
 
 def arrange_views(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return a value for each view; single augmentation settings come last, so that they change a named views file."""
+    """Expand settings to both views, and put individual augmentations last, so that they override a views file."""
     split = split_views(values, prefix)
     inside_views = tuple(f"{key}." for key in VIEWS_KEYS)
     return {key: split[key] for key in sorted(split, key=lambda key: key.startswith(inside_views))}
 
 
 def nest_settings(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return values with dotted names as nested mappings; a value inside a section replaces that of the section."""
+    """Convert dotted names to nested mappings. A key inside a section overrides the section's earlier value."""
     nested: dict[str, Any] = {}
     for key, value in values.items():
         *sections, last = key.split(".")
@@ -109,14 +109,14 @@ def nest_settings(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def read_recipe_files(name: str, where: str) -> dict[str, dict[str, Any]]:
-    """Return the values of a recipe and of each recipe that it extends, by name; the last one comes first."""
+    """Return the values of each file in a recipe's `extends` chain, by name. The root file comes first."""
     documents = read_with_bases("recipes", name, where)
     scope = Scope(dict.fromkeys(documents, where), {})
     return {reference: read_settings(documents[reference], scope).values for reference in reversed(documents)}
 
 
 def map_encoders(data: Mapping[str, Any], convert: Callable[[str, str], str], section: str = "") -> dict[str, Any]:
-    """Return the content of a recipe with `convert(setting, word)` in place of each word that names an encoder."""
+    """Apply `convert(setting, word)` to each encoder reference in the content of a recipe."""
     converted = dict(data)
     for name, value in data.items():
         key = f"{section}{name}"
@@ -128,7 +128,7 @@ def map_encoders(data: Mapping[str, Any], convert: Callable[[str, str], str], se
 
 
 def list_encoders(document: YamlDocument) -> dict[str, str]:
-    """Return the words with which a recipe names its encoder and its initial weights, by setting."""
+    """Return a recipe's references to its encoder and initial weights, by setting."""
     words: dict[str, str] = {}
     map_encoders(document.data, words.setdefault)
     return words
@@ -144,16 +144,16 @@ def read_method_settings(path: Path) -> MethodFile:
         if key.startswith(EVALUATION_PREFIX):
             raise ConfigError(f"{where}: {key}: the settings of a method's probe start with `{PROBE_PREFIX}`")
         if key == "data.dataset":
-            raise ConfigError(f"{where}: {key}: is no setting of a method", "name the dataset with --data")
+            raise ConfigError(f"{where}: {key}: cannot be set by a method", "name the dataset with --data")
         if any(is_within(key, name) or is_within(name, key) for name in method.fixed if name not in method.unused):
-            raise ConfigError(f"{where}: {key}: follows from the other arguments and from the signature")
+            raise ConfigError(f"{where}: {key}: is fixed by the other arguments of @method and by the signature")
     if method.objective.get("objective.predictor") is False:
         recipe = {"model.predictor": None} | recipe
     probe = resolver.resolve_settings(method.probe, prefix=EVALUATION_PREFIX)
     for key in probe:
         if key not in _PROBE_SETTINGS:
             known = ", ".join(PROBE_PREFIX + name for name in _PROBE_SETTINGS)
-            raise ConfigError(f"{where}: {PROBE_PREFIX}{key}: is no setting of its probe", f"use {known}")
+            raise ConfigError(f"{where}: {PROBE_PREFIX}{key}: cannot be set by a method", f"use {known}")
     if isinstance(probe.get("learning_rates"), int | float):
         probe["learning_rates"] = [probe["learning_rates"]]
     return replace(method, recipe=recipe, probe=probe)

@@ -1,6 +1,6 @@
 """Turn the names that users give to settings, such as `lr` or `epochs`, into full names such as `optimizer.base_lr`.
 
-A setting can be named by any last part of its path, by a synonym, or by the name that it had in an earlier version.
+A setting can be named by any suffix of its dotted path, by a synonym, or by the name that it had in an earlier version.
 `resolve_name` resolves all of these where they are read, so other code sees only full names.
 """
 
@@ -41,7 +41,7 @@ OF_BOTH_VIEWS = {
     for field in fields(ViewSpec)
 }
 ENCODER_SYNONYMS = ("backbone", "backbone.name", "arch", "model")
-# the names of other projects and of the BYOL paper, and the last parts of the settings for which they stand
+# maps names from other projects and from the BYOL paper to the suffixes of our setting names
 SYNONYMS = {
     ("lr", "learning_rate"): ("base_lr", "learning_rate", "learning_rates"),
     ("wd", "weight_decay"): ("weight_decay", "weight_decays"),
@@ -72,13 +72,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Scope:
-    """The runs to which names refer. Their files are read only if a name is not a full name.
+    """The runs against which setting names are resolved. Files are read only when a short name requires it.
 
     Attributes:
-        recipes: for each recipe or Python file of a method, the file and line, or the option, that names it.
+        recipes: maps each recipe or method file to its origin (file and line, or option).
         evaluations: the same for each evaluation.
-        overrides: the values that replace those of the recipes, as pairs of a name and one or several values.
-        methods, kinds: further methods that have already been read, and further kinds of evaluation.
+        overrides: (name, value) pairs that override the recipes. A value may be a list of swept values.
+        methods, kinds: additional methods that have already been read, and additional kinds of evaluation.
 
     """
 
@@ -108,7 +108,7 @@ class Scope:
 
     @property
     def has_fixed_image_size(self) -> bool:
-        """Return whether an evaluation states a number of pixels, as those for transfer do."""
+        """Return whether any evaluation has a fixed image size, as the transfer evaluations do."""
         return any(isinstance(values.get("data.image_size"), int) for values in self._evaluations)
 
     @cached_property
@@ -139,7 +139,7 @@ class Scope:
 
 
 def _with_views(values: dict[str, Any], where: str) -> dict[str, Any]:
-    """Return the values of a recipe together with those of the views file that it names."""
+    """Return a recipe's values, including the values from its views file."""
     views = next((values[word] for word in reversed(values) if find_settings(word, [VIEWS])), None)
     if not isinstance(views, str) or views.endswith(".py"):
         return values
@@ -167,7 +167,7 @@ def _list_evaluation_names(kind: str) -> tuple[str, ...]:
 def split_views(values: Mapping[str, T], prefix: str = "") -> dict[str, T]:
     """Apply an augmentation setting without a view to both main views, unless a view has its own value.
 
-    `prefix` is what the names leave out.
+    `prefix` is implied before each name.
     """
     split = {}
     for key, value in values.items():
@@ -178,12 +178,12 @@ def split_views(values: Mapping[str, T], prefix: str = "") -> dict[str, T]:
 
 
 def resolve_name(word: str, scope: Scope, where: str) -> str:
-    """Return the full name of the setting that a word names; raise ConfigError if it names none, or several.
+    """Return the full name of a setting. Raise ConfigError if `word` is unknown or ambiguous.
 
-    The word means a setting of the pretraining, unless it starts with `evaluate.`. An unknown name inside a known
-    section is returned unchanged, because the check of that section gives the better error.
+    `word` refers to a pretraining setting unless it starts with `evaluate.`. An unknown name inside a known section is
+    returned unchanged, because validating that section gives a better error.
     """
-    if word == "recipe_version":  # it is no setting, but a cell can raise it to get new run keys
+    if word == "recipe_version":  # not a setting, but a cell can increase it to get new run keys
         return word
     if word.startswith(f"{VIEWS}.further."):  # the names of these groups differ between files
         return update_name(word)
@@ -194,7 +194,7 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
     if is_evaluation:
         found = find_settings(word.removeprefix(EVALUATION_PREFIX), scope.evaluation_names)
     else:
-        # if only a method's file determines the setting, a later check says so
+        # a setting that a method's code fixes is reported later
         found = find_settings(word, scope.pretraining_names) or find_settings(word, list_pretraining_names())
         found += _list_other_meanings(word, scope)
     if len(found) > 1:
@@ -209,7 +209,7 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
 
 
 def _list_other_meanings(word: str, scope: Scope) -> list[str]:
-    """Return what papers on these methods also call by this word."""
+    """Return other settings that the literature on these methods calls by this name."""
     if word == "momentum" and scope.has_value("objective.target", "ema"):
         return ["objective.tau_base"]
     if word in ("alpha", "beta") and _is_raft(scope):  # RAFT's α and β weigh the two terms of its loss
@@ -222,7 +222,7 @@ def _is_raft(scope: Scope) -> bool:
 
 
 def find_settings(word: str, names: Iterable[str]) -> list[str]:
-    """Return the names that a word can mean: those that end in the word, or in a synonym of it."""
+    """Return the full names that end in `word` or in one of its synonyms."""
     word = word.replace("-", "_").replace("augmentations.", "views.")
     section, dot, last = word.rpartition(".")
     synonyms = [*_list_synonyms(word), *(section + dot + synonym for synonym in _list_synonyms(last))]
@@ -251,7 +251,7 @@ def _ends_with(name: str, ending: str) -> bool:
 
 
 def suggest_settings(word: str, names: Collection[str]) -> str:
-    """Return advice for an unknown name: the settings with the most similar names, and where all are listed."""
+    """Return a hint for an unknown name: the most similar settings, and the command that lists all settings."""
     last = word.lower().replace("-", "_").rpartition(".")[2]
     endings = dict.fromkeys(name.rpartition(".")[2] for name in names)
     near = difflib.get_close_matches(last, [*endings, *chain(*SYNONYMS)], n=1, cutoff=0.75)
@@ -269,7 +269,7 @@ class NameResolver:
     """Rewrites the content of a file, or the options of a command, with the full names of settings.
 
     Attributes:
-        origins: the file and line, or the option, of each dotted key; it gains the keys that are written out.
+        origins: the file and line, or the option, of each dotted key. Resolved names are added to it.
 
     """
 
@@ -279,9 +279,9 @@ class NameResolver:
         self._full_names: dict[str, str] = {}
 
     def resolve_experiment(self, data: Mapping[str, Any], varied: Collection[str] = ()) -> dict[str, Any]:
-        """Return the keys of an experiment, whose types have been checked, with full names.
+        """Expand the setting names in the keys of an experiment. The types must already be validated.
 
-        A label can name a setting of these keys, or one of the settings `varied` of the experiment that they change.
+        A label may refer to a setting in `data`, or to a setting that the base experiment sweeps (`varied`).
         """
         resolved = self._resolve_sections(data, ("set", "grid", "paired"))
         if data.get("search"):
@@ -290,7 +290,7 @@ class NameResolver:
             by_row = resolved["row_combinations"] = {}
             for row, combinations in data["row_combinations"].items():
                 by_row[row] = [self.resolve_settings(one, "row_combinations.") for one in combinations]
-        # The ids of `cells` are written out, and a setting that is already varied keeps the name that it has in ids.
+        # `cells` have explicit ids, and a setting that is already swept keeps its existing spelling in ids.
         added = {word: name for word, name in self._full_names.items() if name not in varied}
         if old_names := [word for word, name in added.items() if word != name and update_name(word) == name]:
             resolved["old_names"] = [*data.get("old_names", ()), *old_names]
@@ -311,8 +311,8 @@ class NameResolver:
 
         Args:
             values: a value, or a list of values, for each setting.
-            place: what precedes the names in the keys of `origins`, such as `grid.`.
-            prefix: `evaluate.` if the values are those of an evaluation, and their names leave it out.
+            place: the prefix of the names in `origins`, such as `grid.`.
+            prefix: `evaluate.` for evaluation settings that are written without this prefix.
 
         """
         resolved: dict[str, Any] = {}
@@ -342,7 +342,7 @@ class NameResolver:
 
 
 def _read_value(setting: str, value: Any) -> Any:
-    """Return a value with our names of precisions, and with numbers such as 1e-5, which YAML reads as text."""
+    """Normalise precision names, and parse numbers such as 1e-5, which YAML reads as strings."""
     if isinstance(value, list):
         return [_read_value(setting, item) for item in value]
     if _ends_with(setting, "precision"):
@@ -362,7 +362,7 @@ def _as_list(value: Any) -> list[Any]:
 
 
 def name_evaluation_settings(modifiers: Mapping[str, Any]) -> dict[str, Any]:
-    """Return modifiers in which short names mean settings of the evaluation, as they do for `harness evaluate`."""
+    """Return options in which short names refer to evaluation settings, as in `harness evaluate`."""
     kept = (EVALUATION_PREFIX, *(f"{section}." for section in _SECTIONS if section != "data"))
     prefixed = dict(modifiers)
     for key in ("set", "grid", "paired", "over"):

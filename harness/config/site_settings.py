@@ -66,12 +66,12 @@ class SiteSetting:
 
 
 def read_site_settings() -> dict[str, SiteSetting]:
-    """Return all settings that were made, by name; environment variables override the file that HARNESS_SITE names."""
+    """Return the configured site settings by name. Environment variables override the HARNESS_SITE file."""
     if os.environ.get("HARNESS_WORKERS"):
-        raise ConfigError("HARNESS_WORKERS has been renamed", "set HARNESS_DEVICES, the number of GPUs of a run")
+        raise ConfigError("HARNESS_WORKERS has been renamed", "set HARNESS_DEVICES, the number of GPUs per run")
     values = _read_site_file()
     for key, variable in SITE_VARIABLES.items():
-        if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
+        if text := os.environ.get(variable):  # `make` passes an empty string for unset variables
             values[key] = SiteSetting(key, text, variable)
     for key in (*_SHARED_FOLDERS, "scratch"):
         if key in values and (url := _URL_SCHEME.match(values[key].text)):
@@ -129,7 +129,7 @@ def _holds_password(uri: str) -> bool:
 
 
 def home_folder() -> Path:
-    """Return HARNESS_HOME, the folder that contains all runs and results."""
+    """Return HARNESS_HOME, the results directory."""
     return _resolve_folder(read_site_settings().get("home")) or default_home()
 
 
@@ -144,7 +144,7 @@ def experiments_folder() -> Path:
 
 
 def _resolve_folder(setting: SiteSetting | None) -> Path | None:
-    """Return the folder that a setting names; None if the setting was not made."""
+    """Return the folder that a setting points to, or None if the setting is unset."""
     if setting is None:
         return None
     folder = Path(setting.text).resolve()

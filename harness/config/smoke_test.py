@@ -1,4 +1,4 @@
-"""Replace the runs of tables by runs of a few updates, which find problems early (a rehearsal).
+"""Shorten the runs of tables to a few steps each, for a smoke test that finds problems early.
 
 Runs that differ only in numbers such as the learning rate are replaced by the same short run.
 """
@@ -14,14 +14,14 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable, Replaced
 from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 
-# this note is shown below tables that were made from a rehearsal
-_SMOKE_TEST_NOTE = (ReplacedSetting("smoke test", None, "a few updates on a part of the images"),)
+# shown below the tables of a smoke test
+_SMOKE_TEST_NOTE = (ReplacedSetting("smoke test", None, "a few steps on a subset of the images"),)
 _LENGTH_SETTINGS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
 _IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 
 def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
-    """Return the same tables, in which every run is replaced by a short run that stands for it."""
+    """Return the tables with every run replaced by a representative short run."""
     encoders: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
@@ -30,7 +30,7 @@ def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[Expanded
         key = run_key(encoder)
         evaluation = replicate.evaluation.for_smoke_test()
         candidates = replicate.candidates
-        # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
+        # in a cell without an evaluation, both keys refer to the pretraining run
         if replicate.evaluation_key != replicate.encoder_key:
             signatures = [_smoke_test_signature(run) for run in (replicate.evaluation, *candidates[:1])]
             signature = f"{encoder.kind} {encoder.architecture} {encoder.cost_name} {signatures}"
@@ -62,10 +62,10 @@ def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[Expand
 
 
 def _smoke_test_signature(spec: Spec) -> str:
-    """Return a text that is equal for two runs if a single short run can test both.
+    """Return a string that is equal for two runs if a single short run can test both.
 
-    The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
-    floating-point setting, the text says only whether its value is 0.
+    The string contains the run's settings, except its length, its seed and the keys of other runs. For floating-point
+    settings, it records only whether the value is 0.
     """
     settings = flatten_settings(to_json_value(spec))
     ignored = _LENGTH_SETTINGS + _IDENTITY_SETTINGS

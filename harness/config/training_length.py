@@ -1,23 +1,23 @@
-"""Carry the optimizer's steps and the decay rate τ of the target network over to a training of another length.
+"""Scale the step size and the target network's EMA decay rate τ to a different training length.
 
-In each update, LARS moves a layer's weights by the fraction `learning rate × trust` of their length. Gradients are
-mostly noise, so K such steps add up like a random walk, and the weights get as far as
+In each step, LARS changes a layer's weights by the fraction `learning rate × trust` of their norm, where `trust` is the
+trust coefficient. Gradients are mostly noise, so K steps add up like a random walk. We call the distance covered
 
     travel = peak learning rate × trust × √K.
 
-Clipped LARS moves them by at most the fraction `trust`, so its travel is trust × √K.
+Clipped LARS changes the weights by at most the fraction `trust` per step, so its travel is trust × √K.
 
-SGD and Adam have no trust, so their learning rate follows instead:
+SGD and Adam have no trust coefficient, so their learning rate is scaled instead:
 
     peak learning rate = gain × the recipe's base learning rate × travel / √K.
 
-The target network averages over about H = -1 / ln τ ≈ 1 / (1 - τ) updates. It lags equally far behind in any training
-if H grows as the steps shrink:
+The target network averages over about H = -1 / ln τ ≈ 1 / (1 - τ) steps. Its lag behind the online network is
+independent of the training length if H grows as the step size shrinks. We therefore define
 
     horizon = H / √K.
 
-Published recipes differ far less in these numbers than in their steps and τ (docs/profiles.md), so profiles state
-these numbers.
+Travel and horizon vary far less between published recipes than the step size and τ do (docs/profiles.md), so profiles
+specify travel and horizon.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from harness.config.profile import LENGTH_RULES, SettingConversion
 from harness.config.search import round_to_three_digits
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 
-LEAST_TAU = 0.001  # 0 would be another kind of target
-# A cell's values are compared with those of the paper's ablations if its recipe has none.
+LEAST_TAU = 0.001  # τ = 0 would turn the EMA target into a stop-gradient target
+# Reference values from the paper's ablations, used if a recipe has no trust coefficient or τ.
 USUAL_TRUST = 0.001
 USUAL_TAU = 0.99
 GAIN = 1000  # chosen on validation images (docs/methods.md#the-example-methods)
@@ -41,19 +41,19 @@ GAIN = 1000  # chosen on validation images (docs/methods.md#the-example-methods)
 def follow_training_length(
     spec: PretrainSpec, rules: Mapping[str, SettingConversion], recipe: LayeredConfig, base_lr: float
 ) -> PretrainSpec:
-    """Return a pretraining with the steps and the τ that give it the travel and the horizon of a profile.
+    """Return the spec with the step size and τ that give the profile's travel and horizon.
 
-    A cell keeps what it changes: with twice the recipe's learning rate, it travels twice as far, and with a τ whose H
-    is ten times the recipe's, it has ten times the horizon.
+    A cell's changes are kept relative to the recipe: twice the learning rate gives twice the travel, and a τ with ten
+    times the recipe's H gives ten times the horizon.
 
     Args:
-        spec: the pretraining at the profile's scale, but still with the paper's values of the settings in `rules`.
-        rules: the conversions that follow the length, by their keys; a setting without one stays as it is.
+        spec: the scaled-down pretraining spec, which still has the paper's values for the settings in `rules`.
+        rules: the length-dependent rules, by setting. Other settings are unchanged.
         recipe: the recipe at the paper's scale, without the changes of the cell.
-        base_lr: the base learning rate that the profile gives this recipe; if it is 0, no trust gives any travel.
+        base_lr: the recipe's base learning rate with this profile. If it is 0, the trust coefficient is unchanged.
 
     """
-    if not spec.updates:  # a split without images, which is refused later
+    if not spec.updates:  # an empty split, which is rejected later
         return spec
     optimizer = spec.optimizer
     objective = spec.objective

@@ -1,10 +1,10 @@
-"""Remove the settings that a cell cannot apply, and refuse a setting if no cell applies it.
+"""Remove the settings that do not apply to a cell, and reject a setting that applies to no cell.
 
-A comparison may set something that only some of its methods have, such as the LARS trust coefficient beside a method
-that trains with SGD. The other cells then keep the runs that they have without the setting.
+In a comparison, a setting may apply to only some methods. For example, a method that trains with SGD has no LARS trust
+coefficient. Its cells then keep the run keys that they would have without the setting.
 
-Unlike an inactive setting (inactive_settings.py), such a value would make the cell invalid, or give a new run key to
-the same training. So it is removed before the cell's specs are built.
+Unlike an inactive setting (inactive_settings.py), such a value would make the cell invalid, or give an identical run a
+new key. It is therefore removed before the cell's specs are built.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ class SettingFilter:
         return cell
 
     def _list_written(self, cell: DeclaredCell) -> Layer:
-        """Return the values of the user's recipe; a default, such as `output_norm: false`, asks for nothing."""
+        """Return the values of the user's recipe, except defaults such as `output_norm: false`."""
         defaults = list_defaults(PretrainSpec)
         literal = self._reader.read_pretraining(cell).literal
         return {name: one for name, one in literal.items() if name not in defaults or one.value != defaults[name]}
 
     def _find_inapplicable(self, cell: DeclaredCell) -> dict[str, str]:
-        """Return the error of the user's first value that needs another objective, optimizer, encoder or views."""
+        """Return an error for the first user value that needs a different objective, optimizer, encoder or views."""
         if not (cell.overrides or cell.written):
             return {}
         layers = self._reader.read_pretraining(cell)
@@ -70,7 +70,7 @@ class SettingFilter:
     def _explain_inactive_recipe(self, cell: DeclaredCell, method: MethodFile) -> dict[str, str]:
         """Return an error for each value of a method's recipe that the rest of that recipe makes ineffective.
 
-        A value that only an override makes ineffective is no mistake, such as `residual_scale` with a timm encoder.
+        A value that only an override disables is accepted, such as `residual_scale` with a timm encoder.
         """
         if method.sha256 not in self._inactive_in_recipes:
             alone = replace(cell, recipe=DEFAULT_RECIPE, changes={}, overrides={})

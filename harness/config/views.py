@@ -19,15 +19,15 @@ from harness.specs.views import NO_AUGMENTATION, ViewPair, ViewSpec
 
 
 class Views(NamedTuple):
-    """The settings of a file together with those that it takes over."""
+    """The settings of a views file, including inherited settings."""
 
     data: dict[str, Any]
     places: dict[str, str]  # the file and line of the value in use, by dotted key
-    own_keys: set[str]  # the dotted keys that a person's files state, as opposed to those in experiments/views
+    own_keys: set[str]  # the dotted keys that come from the user's files rather than from experiments/views
 
 
 def read_views(name: str, where: str | None = None) -> Views:
-    """Read experiments/views/<name>.yaml, with all settings that it takes over from the file that it extends.
+    """Read experiments/views/<name>.yaml, with all settings that it inherits from the file that it extends.
 
     `where` is the file and line that contain the name.
     """
@@ -67,10 +67,10 @@ def resolve_pretraining_views(config: LayeredConfig) -> None:
 
 
 def adopt_transform(config: LayeredConfig, layers: Iterable[Collection[str]]) -> None:
-    """Use the MEAN and STD of a custom transform, and refuse the settings that its file replaces.
+    """Use the MEAN and STD of a custom transform, and reject the settings that the transform replaces.
 
-    `layers` holds the keys that each layer states, the last layer first. Like a preset, a transform silently replaces
-    the augmentations of the layers before the one that names it.
+    `layers` holds the keys of each layer, last layer first. Like a preset, a transform silently replaces the
+    augmentations of earlier layers.
     """
     if not config.has("data.views.transform.sha256"):
         return
@@ -102,15 +102,15 @@ def resolve_evaluation_view(config: LayeredConfig) -> None:
 
 
 def list_view_crop(config: LayeredConfig, changes: Layer) -> Layer:
-    """Return the crop and flip of an evaluation's view as settings of the evaluation, unless `changes` state these.
+    """Return the crop and flip of an evaluation's view as evaluation settings, unless `changes` sets them.
 
-    A crop or flip that the view only inherits from BYOL's views does not replace that of the evaluation.
+    A crop or flip that the view merely inherits from BYOL's views does not override the evaluation's value.
     """
     if not (config.has(EVALUATION_VIEW) and any(is_within(key, EVALUATION_VIEW) for key in changes)):
         return {}
     try:
         view = from_dict(ViewSpec, config.get(EVALUATION_VIEW))
-    except StructureError:  # there is no view, or the check of all settings reports its mistake
+    except StructureError:  # there is no view, or validation reports the error later
         return {}
     byol = from_dict(ViewSpec, read_views("byol").data["first"])
     values = {}
@@ -123,7 +123,7 @@ def list_view_crop(config: LayeredConfig, changes: Layer) -> Layer:
 
 
 def _insert_views(config: LayeredConfig, key: str, views: Views, part: str = "") -> None:
-    """Replace the value of a key by the content of a file of views, or by a part of it."""
+    """Replace the value of a key by the content of a views file, or by one of its views."""
     config.set(key, views.data[part] if part else views.data, views.places.get(part, views.places[""]))
     prefix = f"{part}." if part else ""
     keys = {child: f"{key}.{child.removeprefix(prefix)}" for child in views.places if child.startswith(prefix)}

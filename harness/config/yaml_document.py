@@ -55,7 +55,7 @@ class YamlDocument:
 
 
 def find_nearest_key(key: str, known: Container[str]) -> str:
-    """Return a dotted key if it is known, or else the nearest known section around it, as `cells` for `cells[0].id`."""
+    """Return a dotted key if it is known, or else its nearest known parent, such as `cells` for `cells[0].id`."""
     while key and key not in known:
         key = key[: max(key.rfind("."), key.rfind("["), 0)]
     return key

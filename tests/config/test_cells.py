@@ -134,7 +134,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
 
 
-def test_a_cell_without_an_evaluation_shows_its_training(table: Write) -> None:
+def test_a_cell_without_an_evaluation_shows_training_metrics(table: Write) -> None:
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
     expansion = expand_table("5b", "imagenet", 1)
     byol, supervised = expansion.replicates
@@ -146,7 +146,7 @@ def test_a_cell_without_an_evaluation_shows_its_training(table: Write) -> None:
 
 
 @pytest.mark.parametrize("need", ["untrained: true", "evaluate: {epochs: 1}"])
-def test_no_evaluation_is_refused_for_a_cell_that_needs_one(table: Write, need: str) -> None:
+def test_evaluation_none_is_rejected_if_the_cell_needs_an_evaluation(table: Write, need: str) -> None:
     table(f"  - {{id: x, {need}}}\n")
     assert expand_table("5b", "imagenet").cells == ("x",)
     table(f"  - {{id: x, {need}, evaluation: none}}\n")
@@ -262,7 +262,7 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
         ("untrained: true, grid: {model.width: [1, 2]}", ["untrained"]),
     ],
 )
-def test_a_mistake_in_a_grid_of_evaluations_is_located(table: Write, cell: str, names: list[str]) -> None:
+def test_an_error_in_an_evaluation_grid_names_its_line(table: Write, cell: str, names: list[str]) -> None:
     table(f"  - {{id: only, evaluation: transfer_linear, {cell}}}\n")
     with raises_naming(ConfigError, FIRST_CELL, *names):
         expand_table("5b", "imagenet")
@@ -274,19 +274,19 @@ VALUES = st.one_of(
 )
 
 
-def read(**told: Any) -> Experiment:
-    """Return a recipe with modifiers, as if the user had typed them."""
-    return modify_experiment(Experiment(recipe="byol_r50_300ep"), parse_modifiers({"name": "mine", **told}))
+def read(**options: Any) -> Experiment:
+    """Return a recipe with the given options applied."""
+    return modify_experiment(Experiment(recipe="byol_r50_300ep"), parse_modifiers({"name": "mine", **options}))
 
 
 def list_cells(experiment: Experiment) -> list[DeclaredCell]:
     return vary_rows(experiment, list(list_rows(experiment)), find_key=lambda cell: repr(cell.overrides))
 
 
-def combinations(**told: Any) -> list[dict[str, Any]]:
+def combinations(**options: Any) -> list[dict[str, Any]]:
     """Return the values of each cell of a sweep."""
     values = []
-    for cell in list_cells(read(**told)):
+    for cell in list_cells(read(**options)):
         of_cell = {name: change.value for name, change in cell.overrides.items()}
         values.append(of_cell)
     return values
@@ -298,7 +298,7 @@ def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None
     assert combinations() == [{}]
 
 
-def test_ranges_equal_numpys() -> None:
+def test_ranges_match_numpy() -> None:
     """Check the values of logarithmic and linear ranges, which are rounded to three digits."""
     log = [one["a"] for one in combinations(grid={"a": "log:0.003:2:7"})]
     linear = [one["a"] for one in combinations(grid={"a": "linear:10:50:5"})]
@@ -310,7 +310,7 @@ def test_ranges_equal_numpys() -> None:
 
 @pytest.mark.slow
 @given(grid=st.dictionaries(st.sampled_from(["model.x", "data.x", "model.c"]), VALUES), seeds=st.integers(1, 9))
-def test_a_written_sweep_is_read_as_the_same(
+def test_a_sweep_survives_a_yaml_round_trip(
     grid: dict[str, Any], seeds: int, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """Check that a sweep that is written to a file and read again is equal, and that its cells have distinct names."""
@@ -321,11 +321,11 @@ def test_a_written_sweep_is_read_as_the_same(
     assert again == sweep
     cells = list_cells(again)
     assert len({cell.name for cell in cells}) == len(cells)
-    assert len(cells) == math.prod(int(told[-1]) if isinstance(told, str) else len(told) for told in grid.values())
+    assert len(cells) == math.prod(int(axis[-1]) if isinstance(axis, str) else len(axis) for axis in grid.values())
 
 
 @pytest.mark.parametrize(
-    ("told", "names"),
+    ("options", "names"),
     [
         ({"name": "5b"}, ["--name", "5b"]),
         ({"name": "../x"}, ["--name", "../x"]),
@@ -342,7 +342,7 @@ def test_a_written_sweep_is_read_as_the_same(
         ({"gird": {}}, ["gird", "grid"]),
     ],
 )
-def test_a_mistake_is_reported_with_its_option(told: dict[str, Any], names: list[object]) -> None:
-    """Check the error for each mistake in a sweep that was typed as a command."""
+def test_a_mistake_is_reported_with_its_option(options: dict[str, Any], names: list[object]) -> None:
+    """Check the error for each mistake in a sweep's command-line options."""
     with raises_naming(ConfigError, *names):
-        combinations(**told)
+        combinations(**options)

@@ -1,4 +1,4 @@
-"""Test at which image size the encoder of a cell is evaluated, and that plans and tables say if it is another one."""
+"""Test the image size at which an encoder is evaluated, and that plans and tables report mismatches."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def write_sweep(**fields: object) -> None:
 
 
 def evaluated_sizes(profile: str = "laptop") -> list[int]:
-    """Return the image size of each evaluation of the sweep `mine`; at `laptop`, the untrained encoder is last."""
+    """Return the evaluation image sizes of the sweep `mine`. The laptop profile's untrained encoder comes last."""
     return [replicate.evaluation.data.image_size for replicate in expand_table("mine", profile).replicates]
 
 
@@ -62,8 +62,8 @@ def check_printed_notes(expected: list[tuple[object, ...]], capsys: pytest.Captu
 
 @pytest.mark.parametrize("profile", soak_except(["laptop", "gpu-day", "imagenet"], "laptop"))
 @pytest.mark.parametrize("evaluation", ["linear_imagenet", "knn_imagenet", "finetune_imagenet"])
-def test_an_evaluation_follows_its_encoder(evaluation: str, profile: str) -> None:
-    """Check that a pretraining's size is that of its evaluation, and that of the untrained encoder beside it."""
+def test_an_evaluation_inherits_the_image_size(evaluation: str, profile: str) -> None:
+    """Check that the evaluation and the untrained baseline use the pretraining image size."""
     write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24)
     assert set(evaluated_sizes(profile)) == {24}
 
@@ -85,17 +85,17 @@ def test_each_cell_has_its_own_size() -> None:
         ("transfer_linear", {"evaluate.data.image_size": "encoder"}, 24),
     ],
 )
-def test_another_size_is_said(
+def test_an_image_size_mismatch_is_reported(
     evaluation: str, settings: dict[str, object], size: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that a size which the user or a protocol sets is kept, and that plan and table name only a difference."""
+    """Check that a size set by the user or a protocol is kept, and is reported only if it differs."""
     write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24 | settings, test="all")
     assert set(evaluated_sizes()) == {size}
     check_printed_notes([(24, size, "byol_r50_300ep")] if size != 24 else [], capsys)
 
 
 @pytest.mark.slow
-def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_image_size_of_an_imported_encoder_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check the notes for DeepMind's format (224 px), an export of ours (16 px), and a state dict (224 px)."""
     (tmp_path / "golden").mkdir()
     golden = RunsFolder(checkout_with_golden_home(tmp_path / "golden").home / "runs")
@@ -124,8 +124,8 @@ def describe_import(name: str, size: int, library: str = "harness") -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", soak_except(["laptop", "gpu-day", "imagenet"], "laptop"))
 @pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])
-def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> None:
-    """Check that an import's own size replaces those of evaluation and profile, and that only the user changes it."""
+def test_an_imported_encoder_keeps_its_image_size(evaluation: str, profile: str) -> None:
+    """Check that an imported encoder's size overrides the evaluation and the profile, but not the user's value."""
     describe_import("theirs", 160)
     write_sweep(encoders=["theirs"], evaluate=evaluation)
     assert evaluated_sizes(profile) == [160]
@@ -138,13 +138,13 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> N
 @pytest.mark.slow
 @pytest.mark.parametrize("sizes", soak_except([[8, 24], [16, 24], [16]], [16, 24], [16]))
 def test_the_size_of_the_untrained_row_is_noted(sizes: list[int], capsys: pytest.CaptureFixture[str]) -> None:
-    """Check sweeps whose caption, which states the sizes of the pretrainings, does not tell that of this row."""
+    """Check sweeps whose caption gives the pretraining image sizes, but not the untrained encoder's size."""
     write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": sizes})
     check_printed_notes([(16, *sizes, UNTRAINED_TITLE)] if sizes != [16] else [], capsys)
 
 
 def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a typing mistake in `model.encoder` gives a sentence, and that every encoder can be named."""
+    """Check that a typo in `model.encoder` gives a clear error, and that every encoder name is accepted."""
     assert main(["plan", "byol_r50_300ep", "--set", "model.encoder=resnet51"]) == 2
     assert mentions(capsys.readouterr().err, "model.encoder", "resnet51", "resnet50")
     assert tuple(ENCODERS) == pretraining_checks.ENCODER_NAMES

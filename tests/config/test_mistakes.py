@@ -180,7 +180,7 @@ def test_a_mistake_in_a_file_is_reported_with_its_line(edit: Edit, mistake: str)
     ],
     ids=["recipe", "evaluation", "cell"],
 )
-def test_a_profile_hides_no_wrong_value_that_it_replaces(
+def test_a_profile_does_not_hide_an_invalid_value(
     text: str, key: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(own_checkout)
@@ -211,7 +211,7 @@ def test_a_cell_may_be_complete_only_with_the_values_of_a_grid(
     ],
 )
 @pytest.mark.usefixtures("own_checkout")
-def test_a_wrong_setting_is_named_as_it_was_typed(key: str, value: object) -> None:
+def test_an_error_names_the_setting_as_the_user_wrote_it(key: str, value: object) -> None:
     with raises_naming(ConfigError, "--set", key):
         Study("byol_r50_300ep", set={"model.encoder": "timm/resnet18", key: value})
 

@@ -1,4 +1,4 @@
-"""Test how profiles convert the paper's settings to their own scale."""
+"""Test how profiles scale down the paper's settings."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").gl
 
 
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
-def test_a_profile_for_one_gpu_fits_the_probe_to_its_data_except_in_raft_s_tables(profile: str) -> None:
+def test_single_gpu_profiles_adapt_the_probe_except_in_raft_tables(profile: str) -> None:
     probe, raft = (expand_table(table, profile, 1, "byol").replicates[0].evaluation for table in ("5b", "raft1"))
     assert (probe.batch_size, min(probe.learning_rates), max(probe.learning_rates)) == (256, 0.1, 100)
     assert (raft.batch_size, raft.learning_rates) == (512, (5e-4,))
@@ -72,7 +72,7 @@ def test_the_short_profile_trains_byol_once(table: Write) -> None:
 
 
 def test_a_profile_extends_another() -> None:
-    """Check that `cpu-evening` has its own values first, then those of `gpu-day`, then those of `cifar10`."""
+    """Check the order of precedence: `cpu-evening`, then `gpu-day`, then `cifar10`."""
     runs = {
         name: pretrainings_by_cell(expand_table("5b", name, 1, "byol"))["byol"]
         for name in ("cpu-evening", "gpu-day", "cifar10")
@@ -111,7 +111,7 @@ def test_conversions_of_the_laptop_profile() -> None:
         ("imagenette", "pets", ("pets", 128, "bfloat16")),
     ],
 )
-def test_a_kind_that_no_profile_names_gets_datasets_image_size_and_precision(
+def test_common_rules_apply_to_evaluations_without_a_profile_section(
     profile: str, dataset: str, expected: tuple[str, int, str], edit: Edit, table: Write
 ) -> None:
     edit("evaluations/knn_imagenet.yaml", "image_size: encoder", "image_size: 224")
@@ -153,7 +153,7 @@ def test_a_value_of_0_stays_0(table: Write) -> None:
         expand_table("5b", "laptop")
 
 
-def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
+def test_recipe_specific_rules_take_precedence(table: Write) -> None:
     table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
     cells = pretrainings_by_cell(expand_table("5b", "laptop"))
     assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-2)
@@ -184,7 +184,7 @@ def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> 
     assert {name: cell.schedule.warmup_epochs for name, cell in cells.items()} == {"mlp": 10, "linear": 5, "longer": 10}
 
 
-def test_the_general_conversion_applies_if_the_recipe_s_own_does_not(tuned_profile: str) -> None:
+def test_the_general_rule_is_the_fallback_for_a_recipe_specific_rule(tuned_profile: str) -> None:
     """Check that a profile's rule for all recipes applies if the condition of its rule for one recipe is not met."""
     cells = pretrainings_by_cell(expand_table("raft1", tuned_profile))
     assert {cells[name].objective.tau_base for name in ("byol_np", "raft_np", "byol_prime_np")} == {0.5}
@@ -201,12 +201,12 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "cpu-evening"))
 @pytest.mark.parametrize("recipe", soak_except(RECIPES, "simclr_r50_1000ep_places365", "supervised_r50"))
-def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
+def test_every_profile_can_scale_every_recipe(table: Write, recipe: str, profile: str) -> None:
     table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
     assert pretrainings_by_cell(expand_table("5b", profile))["only"].optimizer.base_lr > 0
 
 
-def test_null_values_are_not_converted(table: Write) -> None:
+def test_null_values_are_not_scaled(table: Write) -> None:
     """Check that profiles leave settings that are null unchanged, such as tau without a moving-average target."""
     table("  - {id: only, set: {objective.target: online, objective.tau_base: null}}\n")
     assert pretrainings_by_cell(expand_table("5b", "laptop"))["only"].objective.tau_base is None
@@ -222,7 +222,7 @@ def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: i
 
 @pytest.mark.parametrize(("table_id", "cell"), [("5b", "byol"), ("2a", "byol_10pct")])
 def test_one_variable_replaces_bfloat16(table_id: str, cell: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that HARNESS_PRECISION gives other runs in place of those in bfloat16, and leaves all others alone."""
+    """Check that HARNESS_PRECISION changes the bfloat16 runs and no others."""
     usual, on_cpu = (expand_table(table_id, name, 1, cell).replicates[0] for name in ("gpu-day", "laptop"))
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
     half = expand_table(table_id, "gpu-day", 1, cell).replicates[0]

@@ -1,4 +1,4 @@
-"""Test what is saved of an experiment, and that this never changes the results of another."""
+"""Test how experiments are saved, and that saving never changes another experiment's results."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_a_plan_writes_nothing(
     own_checkout: Path,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Check that a plan lists runs, and leaves every file and folder of the checkout and the home as it was."""
+    """Check that `plan` lists runs without modifying the checkout or the results directory."""
     if saved:
         declare(saved)
     before = read_tree(own_checkout)
@@ -82,7 +82,7 @@ def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixtu
     assert not saved_file("mine").parent.exists()
 
 
-def test_only_a_change_of_content_makes_an_earlier_definition() -> None:
+def test_a_definition_is_backed_up_only_if_it_changes() -> None:
     declare([*SWEEP, "--method", "one/loss.py"])
     before = run_keys("mine")
     Path("one").rename("moved")
@@ -118,7 +118,7 @@ def test_a_search_does_not_take_the_name_of_a_sweep_over_the_same_setting() -> N
     assert search == f"{sweep}-search"
 
 
-def test_fewer_seeds_of_a_name_take_none_away() -> None:
+def test_requesting_fewer_seeds_keeps_the_saved_seeds() -> None:
     declare([*SWEEP, "--seeds", "3"])
     for options in ([], ["--seeds", "1"]):
         declare(["run", "mine", *options])
@@ -127,7 +127,7 @@ def test_fewer_seeds_of_a_name_take_none_away() -> None:
     assert set(Study("mine").results()["seed"]) == {0, 1, 2}
 
 
-def test_a_sweep_saved_during_the_plan_is_kept_as_the_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_sweep_saved_during_planning_is_backed_up(monkeypatch: pytest.MonkeyPatch) -> None:
     theirs = "name: mine\nrecipe: simclr_r50_300ep\n"
 
     def save_theirs(*_: object) -> None:

@@ -13,7 +13,7 @@ from harness.core.errors import ConfigError
 from tests.support.messages import raises_naming
 
 
-def test_the_trials_are_those_of_the_search_in_the_published_results() -> None:
+def test_the_trials_match_the_published_search() -> None:
     # Saved searches hold only their ranges, so their runs would be lost if another scipy drew other values.
     over = {"trust_coefficient": "log:0.003:0.023", "tau": "1-log:0.03:0.4", "decay": "log:0.000001:0.001"}
     assert [tuple(trial.values()) for trial in list_trials(SearchConfig(over=over, trials=8))] == [

@@ -139,13 +139,13 @@ def test_an_augmentation_setting_of_a_cell_changes_the_views_of_its_grid() -> No
         ("extends: dino", ["harness run dino mine.yaml"]),
     ],
 )
-def test_a_recipe_is_refused_with_the_form_that_works(content: str, names: list[str]) -> None:
+def test_a_recipe_error_suggests_the_correct_form(content: str, names: list[str]) -> None:
     Path("mine.yaml").write_text(content)
     with raises_naming(ConfigError, *names):
         select("mine.yaml")
 
 
-def test_help_is_no_setting() -> None:
+def test_help_is_not_a_setting() -> None:
     with pytest.raises(SystemExit) as end:
         parse_arguments(["run", "--help", "byol"])
     assert end.value.code == 0
@@ -197,7 +197,7 @@ def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None
         ("byl", ["byol"]),
     ],
 )
-def test_a_name_without_one_meaning_is_refused_with_the_candidates(command: str, names: list[str]) -> None:
+def test_an_ambiguous_or_unknown_name_is_rejected_with_suggestions(command: str, names: list[str]) -> None:
     with raises_naming(ConfigError, *names):
         select(command)
 
@@ -213,7 +213,7 @@ def test_a_label_can_use_the_short_name_of_a_varied_setting() -> None:
     assert harness.experiment(sweep, labels={"tau": "Decay"}).labels == {"objective.tau_base": "Decay"}
 
 
-def test_no_setting_of_a_pretraining_is_hidden_by_an_option_of_the_command() -> None:
+def test_no_option_shadows_a_pretraining_setting() -> None:
     """Check that `--NAME VALUE` reaches every setting, except those whose names the command itself uses."""
     words = {name.rpartition(".")[2] for name in list_pretraining_names()}
     hidden = {word for word in words if not parse_arguments(["plan", f"--{word.replace('_', '-')}", "1"]).set}

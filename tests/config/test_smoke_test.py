@@ -1,4 +1,4 @@
-"""Test the short runs that `harness smoke-test` executes in place of a table's runs."""
+"""Test the short runs that `harness smoke-test` substitutes for a table's runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Test how the steps and τ follow the number of updates, against published recipes."""
+"""Test how the step size and τ scale with the number of steps, against published recipes."""
 
 from __future__ import annotations
 
@@ -37,21 +37,21 @@ PUBLISHED = [
 
 
 def measure_step(spec: PretrainSpec) -> float:
-    """Return the fraction of their length by which LARS moves weights at the peak of the learning rate."""
+    """Return the relative weight change of a LARS step at the peak learning rate."""
     assert spec.optimizer.trust_coefficient is not None
     return spec.optimizer.base_lr * spec.schedule.batch_size / 256 * spec.optimizer.trust_coefficient
 
 
 def expand_sweep(profile: str, **changes: Any) -> PretrainSpec:
-    """Return the pretraining of a sweep that sets values, which are named with two underscores for a dot."""
+    """Return the pretraining spec with the given overrides. Two underscores in a name stand for a dot."""
     sweep = Experiment(recipe="byol_r50_300ep", set={name.replace("__", "."): new for name, new in changes.items()})
     return pretrainings_by_cell(expand_experiment(sweep, profile))["byol_r50_300ep"]
 
 
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
 @pytest.mark.parametrize("table", ["5b", "1a"])
-def test_profiles_for_a_gpu_lie_among_published_recipes(profile: str, table: str) -> None:
-    """Check the profiles that no GPU has tuned, at the lengths of the ablations and of the main results."""
+def test_gpu_profiles_are_in_the_range_of_published_recipes(profile: str, table: str) -> None:
+    """Check the untuned GPU profiles at the training lengths of the ablations and of the main results."""
     for images, epochs, batch, rate, tau, travel, horizon in PUBLISHED:
         root = math.sqrt(images * epochs / batch)
         assert (rate * 0.001 * root, -1 / math.log(tau) / root) == pytest.approx((travel, horizon), abs=0.005)
@@ -63,12 +63,12 @@ def test_profiles_for_a_gpu_lie_among_published_recipes(profile: str, table: str
     assert min(horizons) <= -1 / math.log(spec.objective.tau_base) / math.sqrt(spec.updates) <= max(horizons)
 
 
-def test_the_rule_finds_a_published_recipe_again() -> None:
-    """Check that 800 epochs at gpu-day take the steps of ADevillers/BYOL, whose rate is 2.0 and trust 0.001."""
+def test_the_rule_reproduces_a_published_recipe() -> None:
+    """Check gpu-day for 800 epochs against ADevillers/BYOL (learning rate 2.0, trust coefficient 0.001)."""
     assert measure_step(expand_sweep("gpu-day", schedule__epochs=800)) == pytest.approx(2.0 * 0.001, rel=0.005)
 
 
-def test_four_times_as_many_updates_halve_the_step() -> None:
+def test_four_times_as_many_steps_halve_the_step_size() -> None:
     """Check that more epochs and smaller batches count alike, and that the target then averages twice as long."""
     usual = expand_sweep("cifar10")
     for longer in (
@@ -93,7 +93,7 @@ def expand_example(method: str, profile: str, **changes: Any) -> PretrainSpec:
 
 
 @pytest.mark.parametrize(("method", "written"), [("simsiam", 0.05), ("lejepa", 5e-4)])
-def test_the_steps_of_sgd_and_adam_follow_the_profile_like_those_of_lars(method: str, written: float) -> None:
+def test_sgd_and_adam_step_sizes_scale_like_lars(method: str, written: float) -> None:
     ratios = []
     for profile, changes in [("laptop", {}), ("laptop", {"schedule__epochs": 160}), ("cifar10", {})]:
         spec = expand_example(method, profile, **changes)
@@ -106,15 +106,15 @@ def test_the_steps_of_sgd_and_adam_follow_the_profile_like_those_of_lars(method:
     assert expand_example(method, "laptop", optimizer__base_lr=0.007).optimizer.base_lr == 0.007
 
 
-def test_cells_with_another_optimizer_keep_the_ratio_of_their_rates(table: Write) -> None:
+def test_cells_with_another_optimizer_keep_their_learning_rate_ratio(table: Write) -> None:
     table('  - {id: "rate_{base_lr}", set: {optimizer.name: sgd}, grid: {optimizer.base_lr: [0.05, 0.1]}}\n')
     slow, fast = pretrainings_by_cell(expand_table("5b", "laptop", 1)).values()
     assert slow.optimizer.base_lr == expand_example("simsiam", "laptop").optimizer.base_lr
     assert fast.optimizer.base_lr == pytest.approx(2 * slow.optimizer.base_lr, rel=0.01)
 
 
-def test_typed_values_are_not_converted() -> None:
-    """Check that a sweep's own trust and τ stay, and that trust does not undo its learning rate."""
+def test_overrides_are_not_scaled() -> None:
+    """Check that overrides of τ and the trust coefficient are kept, and a learning rate override is not undone."""
     spec = expand_sweep("cifar10", optimizer__trust_coefficient=0.02, objective__tau_base=0.5)
     assert (spec.optimizer.trust_coefficient, spec.objective.tau_base) == (0.02, 0.5)
     assert (
@@ -123,7 +123,7 @@ def test_typed_values_are_not_converted() -> None:
     )
 
 
-def test_cells_keep_what_they_change(table: Write) -> None:
+def test_scaling_preserves_ablations(table: Write) -> None:
     """Check that the ablations of the learning rate and of τ are still ablations, in the paper's ratios."""
     table(
         "  - {id: usual, set: {}}\n"
@@ -140,14 +140,14 @@ def test_cells_keep_what_they_change(table: Write) -> None:
     assert cells["supervised"].optimizer.trust_coefficient is None
 
 
-def test_values_in_a_typed_section_are_not_converted() -> None:
-    """Check that a trust also stays if it is typed as a part of the whole optimizer."""
+def test_overrides_of_a_whole_section_are_not_scaled() -> None:
+    """Check that the trust coefficient is also kept if the whole optimizer section is overridden."""
     optimizer = {"name": "lars", "base_lr": 0.3, "weight_decay": 0.0, "momentum": 0.9, "trust_coefficient": 0.02}
     assert expand_sweep("cifar10", optimizer=optimizer).optimizer.trust_coefficient == 0.02
 
 
 def test_cells_differ_in_a_setting_that_their_recipe_lacks(table: Write) -> None:
-    """Check that an ablation of τ for SimCLR, or of trust for supervised training, does not become a single run."""
+    """Check that ablating τ for SimCLR, or the trust coefficient for supervised training, gives distinct runs."""
     table(
         "  - {id: usual, set: {}}\n"
         '  - {id: "tau_{tau_base}", recipe: simclr_r50_300ep, set: {objective.target: ema},\n'
@@ -161,8 +161,8 @@ def test_cells_differ_in_a_setting_that_their_recipe_lacks(table: Write) -> None
     assert measure_step(large) == pytest.approx(2 * measure_step(small), rel=0.01)
 
 
-def test_a_training_that_cannot_move_keeps_its_values() -> None:
-    """Check that a recipe with a learning rate of 0, or a training without updates, causes no division by zero."""
+def test_a_zero_learning_rate_or_zero_steps_skips_scaling() -> None:
+    """Check that a learning rate of 0, or a run without steps, causes no division by zero."""
     spec = expand_sweep("imagenet")
     recipe = LayeredConfig(read_experiment_file("recipes", "byol_r50_300ep"))
     rules = {"optimizer.trust_coefficient": SettingConversion(travel=0.5)}
@@ -184,8 +184,8 @@ def test_a_training_that_cannot_move_keeps_its_values() -> None:
         ("imagenet", "grid: {schedule.epochs: [10, 40]}", []),
     ],
 )
-def test_a_caption_names_what_follows_the_length(profile: str, declared: str, named: list[str]) -> None:
-    """Check that a sweep of epochs does not hide that its rows also differ in trust and τ, and names nothing twice."""
+def test_a_caption_lists_length_dependent_settings(profile: str, declared: str, named: list[str]) -> None:
+    """Check that a sweep over epochs says, once, that its rows also differ in the trust coefficient and τ."""
     sweep = Experiment(name="a", recipe="byol_r50_300ep").extend(yaml.safe_load(f"{{{declared}}}"), {})
     caption = build_layout(expand_experiment(sweep, profile)).caption
     titles = title_settings(sweep, ["optimizer.base_lr", "optimizer.trust_coefficient", "objective.tau_base"])

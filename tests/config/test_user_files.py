@@ -306,7 +306,7 @@ def test_a_run_lists_the_values_of_methods_and_cells_that_it_has_scaled(capsys: 
     assert not mentions(capsys.readouterr().out, "optimizer.base_lr"), "these cells are not the user's"
 
 
-def test_a_complete_recipe_is_not_scaled_and_the_command_says_so(capsys: Capture) -> None:
+def test_a_standalone_recipe_is_not_scaled_and_the_command_says_so(capsys: Capture) -> None:
     write("full.yaml", COMPLETE, "")
     assert first("full.yaml").encoder == first(BYOL, profile="imagenet").encoder
     declare(["run", "full.yaml"])
@@ -314,7 +314,7 @@ def test_a_complete_recipe_is_not_scaled_and_the_command_says_so(capsys: Capture
     assert not mentions(read_notes("full.yaml", profile="imagenet"), "full.yaml")
 
 
-def test_a_complete_recipe_can_use_short_names_and_leave_out_what_does_not_apply() -> None:
+def test_a_standalone_recipe_can_use_short_names_and_omit_irrelevant_settings() -> None:
     text = (
         "recipe_version: 1\ndataset: digits\nsplit: train\nimage_size: 8\nblur_prob: 0\naugmentations: byol\n"
         "model: {encoder: resnet_tiny, width: 1, norm: batch, projector: [32, 8]}\n"
@@ -358,7 +358,7 @@ def test_each_dataset_of_a_grid_is_evaluated_on_itself_also_for_an_imported_enco
 
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 @pytest.mark.parametrize("recipe", ["raft", "mine.yaml", "full.yaml"])
-def test_a_table_of_the_paper_gives_a_recipe_its_epochs_and_dataset(recipe: str, profile: str) -> None:
+def test_a_built_in_table_overrides_the_epochs_and_dataset_of_a_recipe(recipe: str, profile: str) -> None:
     write("mine.yaml", f"{CIFAR}epochs: 7")
     write("full.yaml", COMPLETE, "")
     replicates = expand("1a", method=recipe, profile=profile)
@@ -438,7 +438,7 @@ def test_a_value_that_affects_some_run_or_its_own_file_is_accepted() -> None:
     assert first("both.yaml", set={"beta": 0}).keys == first(write("off.yaml", "beta: 0", "both.yaml")).keys
 
 
-def test_a_complete_evaluation_may_state_what_it_has_to() -> None:
+def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() -> None:
     text = Path("experiments/evaluations/linear_imagenet.yaml").read_text()
     probe = first(BYOL, evaluate=write("probe.yaml", f"{text}augment: false", "")).evaluation
     assert (probe.epochs, probe.data.dataset, probe.data.flip_prob) == (80, "imagenet", 0)

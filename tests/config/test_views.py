@@ -1,4 +1,4 @@
-"""Check that a file in experiments/views takes over the settings of the file that it extends."""
+"""Check that a file in experiments/views inherits the settings of the file that it extends."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def chain(edit: Edit) -> None:
 
 @pytest.mark.usefixtures("chain")
 def test_the_nearest_file_sets_each_value() -> None:
-    """Check that a file's own values come before those of its bases, and that reading it does not change a base."""
+    """Check that a file's values override inherited values, and that reading it does not modify its base."""
     top = read_views("top").data
     byol = read_views("byol").data
     assert top == {"first": byol["first"], "second": byol["second"] | {"flip_prob": 0.25, "hue": 0.3}}

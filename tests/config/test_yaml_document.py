@@ -23,7 +23,7 @@ def _read(tmp_path: Path, text: str | bytes) -> Any:
     return read_yaml(path)
 
 
-def test_each_value_has_its_line_and_a_missing_one_that_of_its_section(tmp_path: Path) -> None:
+def test_values_have_line_numbers_and_missing_values_use_their_section(tmp_path: Path) -> None:
     document = _read(tmp_path, "# a comment\na: 1\nb:\n  c.d: [1, 2]\n  e:\n    - x: 1\n      y: 2\n    - 3\n")
     assert document.data == {"a": 1, "b": {"c.d": [1, 2], "e": [{"x": 1, "y": 2}, 3]}}
     lines = {"a": 2, "b": 3, "b.c.d": 4, "b.c.d[1]": 4, "b.e[0]": 6, "b.e[0].y": 7, "b.e[1]": 8}
