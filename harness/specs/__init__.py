@@ -3,6 +3,6 @@
 from harness.core.paths import PACKAGE_FOLDER
 from harness.core.sources import read_sources
 
-# Every process imports the specs along with the code that computes. If the sources were read later, a fix that is
-# pulled during a job would be recorded for a run that computed with the old code.
+# Every process imports the specs together with the training code, so read the sources now. Otherwise, a `git pull`
+# during a job would record the new code for a run that used the old code.
 read_sources(PACKAGE_FOLDER)

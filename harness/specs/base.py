@@ -1,7 +1,7 @@
 """Define the base classes of specs, and the `data` section of evaluations.
 
 A spec is a frozen dataclass. Its values identify a run (see run_key.py), and its methods describe the run: what it
-needs, what it costs, and how a rehearsal shortens it. A spec executes nothing; harness/execution does that.
+needs, what it costs, and how a smoke test shortens it. Specs are run by harness/execution.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from harness.specs.style import PAPER_STYLE, AugmentationStyle, Interpolation, V
 
 S = TypeVar("S")
 NormType = Literal["batch", "group"]
-Init = Literal["deepmind", "torchvision"]  # whose code the initial weights follow
+Init = Literal["deepmind", "torchvision"]  # the implementation whose weight initialisation is used
 Channels = tuple[float, ...]  # a number for each of red, green and blue
-# the number of images in each forward pass of runs that train nothing
+# the batch size of inference-only runs
 INFERENCE_BATCH = 256
-# a rehearsal, which is a short test of a table's runs, gives each training new images for this many updates
+# a smoke test gives each training run enough distinct images for this many steps
 SMOKE_TEST_STEPS = 32
-SMOKE_TEST_IMAGES = 16_384  # a rehearsal reads at least this many images of a split, if the split has them
+SMOKE_TEST_IMAGES = 16_384  # a smoke test reads at least this many images of a split, if the split has them
 # harness/training/precision.py explains what each precision means
 Precision = Literal["float32", "tf32", "bfloat16", "float16", "float64"]
 # the precisions for networks that cannot compute with 16 or 64 bits
 Float32Precision = Literal["float32", "tf32"]
-# the central square of an image that is evaluated: its side is 224/256 of the image's shorter side, or all of it
+# the centre crop for evaluation: its side is 224/256 of the image's shorter side, or the whole shorter side
 Crop = Literal["224/256", "largest"]
 ENCODER_FILE = "encoder.safetensors"  # holds the weights of a pretrained or imported encoder, in the folder of its run
 FLOAT16_REMEDY = "add PRECISION=float16 to `make`, or set HARNESS_PRECISION=float16"
@@ -55,9 +55,9 @@ def neutral(value: Any) -> Any:
 
 
 def renamed(first_name: str, default: Any = MISSING) -> Any:
-    """Declare a setting that had another name when runs were recorded; a `default` is neutral, as in `neutral`.
+    """Declare a setting that was renamed after runs had been recorded. `default` works as in `neutral`.
 
-    Run keys hash the first name, so they stay valid. Records and files are read with either name.
+    Run keys hash the original name, so they stay valid. Records and files may use either name.
     """
     metadata = {FIRST_NAME: first_name}
     if default is not MISSING:
@@ -66,7 +66,7 @@ def renamed(first_name: str, default: Any = MISSING) -> Any:
 
 
 def keep_first_names(cls: type[S]) -> type[S]:
-    """Let the renamed settings of a dataclass be read under their first names, as the code of older methods does."""
+    """Keep the renamed fields of a dataclass readable under their original names, for older custom methods."""
     declared: type = cls  # mypy does not know that a type[S] is hashable
     for first_name, name in renamed_fields(declared).items():
         setattr(cls, first_name, property(attrgetter(name)))
@@ -101,7 +101,7 @@ class Spec:
         return self.canonical()
 
     def for_smoke_test(self) -> Self:
-        """Return the spec of a short version of this run with only a few updates, for rehearsals."""
+        """Return a version of this run with only a few steps, for smoke tests."""
         return self
 
 
@@ -123,7 +123,7 @@ class EncoderSpec(Spec):
 
     @property
     def has_feature_maps(self) -> bool:
-        """Return whether the encoder is one of our ResNets, whose stages the dense tasks need."""
+        """Return whether the encoder is a built-in ResNet, whose feature maps the dense prediction tasks need."""
         return True
 
     @property
@@ -151,7 +151,7 @@ class RunSpec(Spec):
 
     # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `is_toy`
     data: Any
-    # of a run that trains
+    # only for runs that train
     seed: int
     precision: str
     # whether the run trains an encoder for evaluations
@@ -161,7 +161,7 @@ class RunSpec(Spec):
     is_candidate: ClassVar[bool] = False
     # whether the notes on a table give the result of the untrained encoder in this evaluation
     has_untrained_baseline: ClassVar[bool] = False
-    # whether a GPU compiles the run's networks
+    # whether the run's networks are compiled on a GPU
     is_compiled: ClassVar[bool] = True
 
     @property
@@ -181,20 +181,20 @@ class RunSpec(Spec):
 
     @property
     def retrain_candidates(self) -> tuple[str, ...]:
-        """Return the keys of all compared runs if this run repeats the best of them, and otherwise an empty tuple."""
+        """Return the keys of all candidates if this run retrains the best candidate, and otherwise an empty tuple."""
         return ()
 
     def training_spec(self, others: Mapping[str, Spec]) -> RunSpec:
-        """Return the spec with the settings of the training: this one, or the first of `retrain_candidates`."""
+        """Return the spec with the training settings: this spec, or the first of `retrain_candidates`."""
         run = others[self.retrain_candidates[0]] if self.retrain_candidates else self
         assert isinstance(run, RunSpec), "`retrain_candidates` must contain only runs"
         return run
 
     @property
     def global_batch_size(self) -> int:
-        """Return the number of images in an update.
+        """Return the number of images per optimizer step, over all GPUs.
 
-        If a run updates no weights, this number is 0, and the processes of the run divide all images among themselves.
+        It is 0 for a run that does not train. The processes of such a run split the images among themselves.
         """
         return 0
 
@@ -205,17 +205,17 @@ class RunSpec(Spec):
 
     @property
     def smoke_test_images(self) -> int:
-        """Return the largest number of images that this run reads from a split in a rehearsal."""
+        """Return the largest number of images that this run reads from a split in a smoke test."""
         return max(SMOKE_TEST_IMAGES, SMOKE_TEST_STEPS * self.global_batch_size)
 
     @property
     def updates(self) -> float:
-        """Return the number of updates; an incomplete last batch counts as a fraction."""
+        """Return the number of optimizer steps; an incomplete last batch counts as a fraction."""
         return 0.0
 
     @property
     def encoder_passes(self) -> int:
-        """Return what an image of an update costs in forward passes of the encoder; a backward pass counts as two."""
+        """Return the cost of a training image in encoder forward passes. A backward pass counts as two."""
         return 3
 
     @property
@@ -238,7 +238,7 @@ class RunSpec(Spec):
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the bytes of memory that the run needs on each of `workers` GPUs.
 
-        `recomputes` says whether a pretraining computes activations a second time in the backward pass, to save memory.
+        `recomputes` says whether pretraining uses activation checkpointing to save memory.
         The plan adds the memory that CUDA itself needs.
         """
         raise NotImplementedError
@@ -281,15 +281,15 @@ class EvaluationSpec(RunSpec):
 
 
 class EndToEndSpec(EvaluationSpec):
-    """An evaluation that trains the encoder, together with new layers, for `steps` updates of `batch_size` images.
+    """An evaluation that fine-tunes the encoder together with new layers.
 
     Attributes:
-        steps: the number of updates.
-        batch_size: the number of images in an update of the weights.
-        learning_rate: the highest learning rate of the training.
-        momentum: the decay rate of the optimizer's momentum.
-        weight_decay: the factor by which the weights are added to their gradient.
-        precision: the number format in which the networks compute.
+        steps: the number of optimizer steps.
+        batch_size: the number of images per optimizer step, over all GPUs.
+        learning_rate: the peak learning rate.
+        momentum: the optimizer's momentum.
+        weight_decay: the weight decay coefficient (L2 penalty).
+        precision: the floating-point precision.
 
     """
 
@@ -298,7 +298,7 @@ class EndToEndSpec(EvaluationSpec):
     learning_rate: float
     momentum: float
     weight_decay: float
-    # the memory for activations of the whole network, as a multiple of the memory for those of its encoder
+    # the activation memory of the whole network, relative to the encoder alone
     activation_factor: ClassVar[float] = 1.0
 
     @property
@@ -324,7 +324,7 @@ class EndToEndSpec(EvaluationSpec):
         return self.data.test
 
     def trained_images(self, split: str) -> int:
-        """Return how many images a training on this split processes; an image that is processed twice counts twice."""
+        """Return the number of images processed when training on this split, counting repeats."""
         return int(self.updates) * self.batch_size
 
     def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
@@ -332,7 +332,7 @@ class EndToEndSpec(EvaluationSpec):
         raise NotImplementedError
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
-        """Return the number of operations of a training, and the disk space that it needs.
+        """Return the number of operations of a training run, and the disk space that it needs.
 
         Each training image counts as three forward passes, because a backward pass takes as long as two forward passes.
         Each image that is only scored counts as one forward pass.
@@ -358,13 +358,13 @@ class EndToEndSpec(EvaluationSpec):
 class EvaluationConfig:
     """The content of a file in experiments/evaluations: an evaluation, or several of which the best is selected."""
 
-    evaluation: str  # with which the names of its metrics begin
+    evaluation: str  # the prefix of its metric names
     title: ClassVar[str]  # in captions
-    heading: ClassVar[str] = ""  # of its columns beside those of other kinds; by default, the name of its file
+    heading: ClassVar[str] = ""  # the column heading in tables with several evaluations; defaults to the file name
     metrics: ClassVar[tuple[Metric, ...]]
-    # whether the evaluation has a score on the validation split, by which a sweep can choose
+    # whether the evaluation has a validation score, which sweeps use for model selection
     has_validation: ClassVar[bool] = True
-    # whether the evaluation uses the stages of a ResNet, and not only the vector of features
+    # whether the evaluation needs a ResNet's feature maps rather than the pooled features
     needs_feature_maps: ClassVar[bool] = False
 
     @property
@@ -374,7 +374,7 @@ class EvaluationConfig:
 
     @property
     def note(self) -> str:
-        """Return what a table must say about these settings; usually nothing."""
+        """Return a table note about these settings, usually empty."""
         return ""
 
     def canonical(self) -> Self:
@@ -393,7 +393,7 @@ class EvaluationConfig:
 
 
 def find_encoder_key(spec: Spec) -> str | None:
-    """Return the key of the encoder that a run evaluates; None if the run is no evaluation."""
+    """Return the key of the encoder that a run evaluates; None if the run is not an evaluation."""
     return getattr(spec, "subject", None)
 
 
@@ -408,9 +408,9 @@ class EvaluationData:
 
     Attributes:
         dataset: the name of the dataset.
-        train: the images on which the evaluation trains.
-        select: the validation images on which candidates are compared.
-        test: the images on which the chosen candidate is scored.
+        train: the training split.
+        select: the validation split, used to select hyperparameters.
+        test: the test split, used to score the selected model.
 
     """
 
@@ -440,11 +440,10 @@ class SquareImageData(EvaluationData):
     """The splits of a dataset, and how its images are resized to squares for the encoder.
 
     Attributes:
-        image_size: the height and width of the images that the encoder gets, in pixels.
-        augmentation_style: whose random crops and resizing are used, `deepmind` or `torchvision`. Unless it is set, it
-            follows the encoder's pretraining.
-        interpolation: how images are resized, `bicubic` or `bilinear`. Unless it is set, it follows the encoder's
-            pretraining.
+        image_size: the height and width of the encoder's input, in pixels.
+        augmentation_style: the implementation of random crops and resizing, `deepmind` or `torchvision`. Defaults to
+            the value used in pretraining.
+        interpolation: how images are resized, `bicubic` or `bilinear`. Defaults to the value used in pretraining.
 
     """
 
@@ -461,11 +460,11 @@ class SquareImageData(EvaluationData):
 class RandomCropData(SquareImageData):
     """The splits of a dataset, and how random crops for training are cut from its images.
 
-    `train` can also name a list with a part of the images, such as `simclr-1`, SimCLR's list with 1 %.
+    `train` can also name a subset, such as `simclr-1`, SimCLR's 1 % subset.
 
     Attributes:
-        crop_scale: the range of the fraction of an image's area that a random crop covers.
-        flip_prob: the probability that a training image is flipped from left to right.
+        crop_scale: the range of the random crop's area, as a fraction of the image.
+        flip_prob: the probability of a horizontal flip.
 
     """
 

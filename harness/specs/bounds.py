@@ -1,4 +1,4 @@
-"""Name the types of settings that allow only some values; `from_dict` refuses the others."""
+"""Define the types of settings with restricted values. `from_dict` enforces the bounds."""
 
 from __future__ import annotations
 

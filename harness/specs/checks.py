@@ -17,7 +17,7 @@ def check_labelled(dataset: str, wanted: RecordType | None = None) -> None:
     """Raise an error if a dataset lacks the labels that an evaluation needs; by default, these are classes."""
     record = dataset_facts(dataset).record
     if record == "unlabelled":
-        remedy = "name a dataset with labels by --evaluate-on, or only pretrain, with --evaluate none"
+        remedy = "pass a labelled dataset with --evaluate-on, or skip evaluation with --evaluate none"
         raise StructureError("data.dataset", f"{dataset} has no labels to evaluate on; {remedy}")
     accepted = (wanted,) if wanted else ("class", "labels")
     if record not in accepted:

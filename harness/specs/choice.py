@@ -1,6 +1,6 @@
 """Define candidates, which compete on the validation split, and the run that chooses and tests the best of them.
 
-A file in experiments/evaluations that lists several values for a setting expands into both.
+A file in experiments/evaluations that lists several values for a setting expands into candidates and a `choice` run.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class CandidateSpec(EndToEndSpec):
 
     @property
     def length_label(self) -> str:
-        """Return the length of the training as text, which becomes a part of the candidate's name."""
+        """Return the training length as a string, for use in the candidate's name."""
         return f"steps={self.steps}"
 
     def with_training_images(self, images: str) -> Self:
@@ -59,8 +59,8 @@ class ChoiceSpec(EvaluationSpec):
 
     Attributes:
         candidates: the run keys of the candidates.
-        retrain: the images on which the best candidate is trained again before the test, starting from the pretrained
-            encoder. Evaluations for transfer and segmentation train the best candidate again.
+        retrain: the split on which the best candidate is retrained from the pretrained encoder before testing. Transfer
+            and segmentation evaluations use this.
 
     """
 
@@ -72,7 +72,7 @@ class ChoiceSpec(EvaluationSpec):
     candidates: tuple[str, ...]
     retrain: Literal["train+valid"] | None = neutral(None)
 
-    is_compiled: ClassVar[bool] = False  # with `retrain`, its `training_spec` is
+    is_compiled: ClassVar[bool] = False  # with `retrain`, `training_spec` is compiled
 
     def effective_settings(self) -> Spec:
         return replace_settings(self, subject="", candidates=())
@@ -90,8 +90,8 @@ class ChoiceSpec(EvaluationSpec):
 
         The network of the best candidate stays on disk.
 
-        With `retrain`, also count the second training of the best candidate. As the best candidate is not known yet,
-        assume that it is the candidate with the longest training.
+        With `retrain`, also count the retraining. The best candidate is not known yet, so assume the candidate that
+        trains longest.
         """
         tested = dataset_facts(self.data.dataset).images(self.data.test)
         if self.retrain is None:
@@ -113,7 +113,7 @@ class CandidateGrid(EvaluationConfig):
     Each combination of the listed values is a candidate. If several candidates are equally good, the first is chosen.
 
     Attributes:
-        retrain: the images on which the best candidate is trained again before the test; None if it is tested as it is.
+        retrain: the split on which the best candidate is retrained before testing; None to skip retraining.
 
     """
 

@@ -1,4 +1,4 @@
-"""Read what a user's Python file declares without executing it, and keep its code for the runs that copy it."""
+"""Parse a user's Python file without running it, and keep its source so that each run can store a copy."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 # the code of the files that this process has read (see core/custom_code.py), by SHA-256
 CODE_SOURCES: dict[str, bytes] = {}
-CODE_PATHS: dict[str, Path] = {}  # where it has last read their settings
+CODE_PATHS: dict[str, Path] = {}  # the path from which each file was last read
 
 # a dotted name in quotes, as in a recipe, or after `spec.`
 _DOTTED_NAME = re.compile(rb"""(?<=["'])\w+\.[\w.]+(?=["'])|(?<=\bspec\.)[\w.]+""")
@@ -48,7 +48,7 @@ def locate_mistakes(display_name: str) -> Iterator[None]:
 
 
 def find_description(cls: type[T], path: Path, suffix: str) -> T | None:
-    """Return the description that replaces a file in an experiment from a results file or MLflow, if there is one."""
+    """Return the description that replaces a code file in experiments from a results file or MLflow, or None."""
     if is_saved_copy(path) and not path.exists() and path.with_suffix(suffix).exists():
         return from_dict(cls, json.loads(read_file(path.with_suffix(suffix))))
     return None
@@ -60,7 +60,7 @@ def hash_source(code: bytes) -> str:
 
 
 def register_code(source: bytes, path: Path) -> str:
-    """Keep the code of a file until its runs get their copies, and return its hash."""
+    """Keep a file's source until it is copied into the run folders, and return its hash."""
     sha256 = hash_source(source)
     CODE_SOURCES[sha256] = source
     CODE_PATHS[sha256] = path
@@ -72,8 +72,8 @@ def read_code_copy(path: Path, sha256: str) -> bytes:
     try:
         source = read_file(path)
     except OSError as error:
-        raise ConfigError(f"{path}, which this run executes, cannot be read: {error}") from None
-    if hash_source(source) != sha256:  # only a copy holds its modules
+        raise ConfigError(f"{path}, which this run needs, cannot be read: {error}") from None
+    if hash_source(source) != sha256:  # only a run's copy already includes the imported modules
         source = read_code(path, str(path))
     if hash_source(source) != sha256:
         raise ConfigError(f"{path} is not the file with which this run was planned; edit your own file instead")
@@ -85,7 +85,7 @@ def read_literal(node: ast.expr) -> Any:
     try:
         return ast.literal_eval(node)
     except ValueError:
-        problem = f"{ast.unparse(node)} must be a plain value, because it is read, not executed"
+        problem = f"{ast.unparse(node)} must be a literal, because the file is parsed without running it"
         raise CodeFileError(node, problem) from None
 
 

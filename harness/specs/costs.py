@@ -1,4 +1,4 @@
-"""Estimate the operations and the memory of a network from counts that need no torch to be read."""
+"""Estimate a network's FLOPs and memory from stored counts, without importing torch."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ACTIVATION_FRACTIONS: dict[str, float] = {
 }
 # the memory that a training image needs besides its kept activations, as a multiple of the largest output of a layer
 TRAINING_MAPS = 2
-# the same for each view of a pretraining, in its precision; fitted to the counts of torch for ResNets with joined views
+# the same per pretraining view, in the run's precision; fitted to torch's counts for ResNets with concatenated views
 JOINED_MAPS = 4.5
 # without a backward pass, an image needs memory for a block's input and for the outputs of the block's layers;
 # INFERENCE_MAPS is this memory as a multiple of the largest output of a layer
@@ -45,7 +45,7 @@ class WorkloadShape:
 
 
 def check_trainable(encoder: str, obstacle: str) -> None:
-    """Raise ConfigError if an encoder that is to be trained has an obstacle (see `EncoderCost`)."""
+    """Raise ConfigError if an encoder cannot be trained. `obstacle` is the reason (see `EncoderCost`)."""
     if obstacle:
         remedy = "evaluate it frozen, or use torch.nn.BatchNorm2d with running statistics"
         raise ConfigError(f"{encoder} cannot be trained, because {obstacle}", remedy)
@@ -80,7 +80,7 @@ class EncoderCost:
 
     features: the number of values in the encoder's output.
     depth: the number of convolutions and linear layers that follow each other, which is 50 for a ResNet-50.
-    recomputed: the fraction of `kept_bytes` that remains if activations are computed again in the backward pass.
+    recomputed: the fraction of `kept_bytes` that remains with activation checkpointing.
     multiply_adds: the multiply-adds of a forward pass.
     kept_bytes: the size of the activations that are kept for the backward pass, in float32.
     map_bytes: the size of the largest output of a layer, in float32.
@@ -102,8 +102,7 @@ class DenseNetworkCost:
     """The cost of processing one image with a detection, segmentation or depth network, which contains an encoder.
 
     multiply_adds: the multiply-adds of a forward pass for one image, by image size in pixels, such as `480x640`.
-    region: the multiply-adds that a detector needs for each region of an image that may show an object; they are not
-        part of `multiply_adds`.
+    region: a detector's multiply-adds per region proposal, which are not included in `multiply_adds`.
     """
 
     parameters: int
@@ -153,7 +152,7 @@ class CostTable:
         return cost, cost.multiply_adds[shape.image_size]
 
     def encoder(self, shape: WorkloadShape) -> EncoderCost:
-        """Return the cost of a run's encoder at one or more image sizes, which need not include that of the run."""
+        """Return the cost of a run's encoder at one or more image sizes, which need not include the run's size."""
         return self.encoders.get(shape.encoder) or self.encoder_cost(shape)[0]
 
     def dense_network_cost(self, shape: WorkloadShape, height: int, width: int) -> tuple[DenseNetworkCost, int]:
@@ -184,7 +183,7 @@ class CostTable:
 
 
 def _scale_to_size(counted: dict[int, int], image_size: int) -> float:
-    """Return the bytes at an image size, from those at the nearest counted size in proportion to the pixels.
+    """Extrapolate the bytes from the nearest counted image size, in proportion to the number of pixels.
 
     Only dense tasks have sizes that were not counted. Their encoders are ResNets, for which the proportion holds.
     """
@@ -193,7 +192,7 @@ def _scale_to_size(counted: dict[int, int], image_size: int) -> float:
 
 
 def undo_bytes(precision: str, parameters: int) -> int:
-    """Return the bytes of the gradients, and of the copies of weights and momenta by which float16 undoes an update.
+    """Return the bytes for gradients, and for the weight and momentum copies needed to undo a float16 step.
 
     The copies are made after the backward pass, when the activations have been freed. Other precisions make none.
     """

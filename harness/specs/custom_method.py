@@ -1,4 +1,4 @@
-"""Declare a self-supervised method of one's own, and identify it in a spec; docs/methods.md explains how."""
+"""Declare a custom self-supervised method, and identify it in a spec. See docs/methods.md."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def method(
 ) -> Callable[[Loss], Loss]:
     """Declare that the decorated function is the loss of a method, or that the decorated class is a method.
 
-    The arguments are read from the text of the file, so they must be written as plain values. A class builds its
-    own networks; its `predictor` and `target` say which it has, for the plan and for the settings that belong to them.
+    The arguments are parsed without running the file, so they must be literals. A class builds its networks itself;
+    `predictor` and `target` then declare which networks it has, for cost estimates and for the related settings.
 
     Args:
         predictor: whether a predictor follows the projector of the online network.
@@ -36,21 +36,21 @@ def method(
             loss gets the projections of both views. Otherwise, it gets the predictions (or the projections, without a
             predictor) of both views, followed by the target projections of both views.
         recipe: the settings in which the method differs from the base recipe at the paper's scale, by dotted name.
-            Those of its linear probe begin with `linear.`, such as `linear.learning_rates`. The text under
-            `note` stands under every table with the method, such as how it differs from its authors' release.
-        bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps refuse other values.
-        loss_range: the values that the loss can have. A run fails if one of its first losses lies outside.
-        requires: versions of packages without which a run is refused, such as `("einops==0.8.0",)`.
-        symmetric: for the plan of a class; False if each network gets only one of the first two views, as in MoCo.
-        extra_values: for the plan of a class; how many numbers it holds beside encoder, projector, predictor and
-            target network, such as a queue.
+            Linear probe settings start with `linear.`, such as `linear.learning_rates`. The text under `note` is
+            printed below every table with the method, for example to list differences from the original code.
+        bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps reject other values.
+        loss_range: the valid range of the loss. A run fails if one of its first losses is out of range.
+        requires: pinned package versions that must be installed, such as `("einops==0.8.0",)`.
+        symmetric: for a class's cost estimate; False if each network gets only one of the two main views, as in MoCo.
+        extra_values: for a class's cost estimate; the number of values that it stores outside the encoder, projector,
+            predictor and target network, such as a queue.
 
     """
     return lambda loss: loss
 
 
 METHOD_SETTINGS_KEY = "objective.settings"  # the setting that contains the values of the loss function's own parameters
-TERM_PREFIX = "term_"  # what precedes the name of a term of the loss in the learning curves
+TERM_PREFIX = "term_"  # prefix of the individual loss terms in the learning curves
 
 
 def range_limits(allowed: Range) -> tuple[float, float]:
@@ -63,10 +63,10 @@ def range_limits(allowed: Range) -> tuple[float, float]:
 class MethodSource:
     """The identity of a custom method: the `name` of its function or class, and the hash of its code.
 
-    interface: a number that changes if methods get other arguments.
+    interface: the version of the method interface.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
     is_class: whether the method is a module, and not only a loss function.
-    symmetric, extra_values: what the file says about its cost; see `method`.
+    symmetric, extra_values: declared values for cost estimates; see `method`.
     """
 
     interface: Literal[1]

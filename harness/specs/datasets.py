@@ -1,14 +1,14 @@
-"""Find a dataset by its name, and describe it by its facts, such as its number of images.
+"""Look up a dataset by name, and return its properties, such as the number of images.
 
-A plain name such as `food101` is a public dataset, which is the file harness/data/readers/food101.py.
-`food101-stand-in` is a small generated dataset with the same folders and file formats. `food101-500px` has the same
+A plain name such as `food101` is a public dataset, which is defined in harness/data/readers/food101.py.
+`food101-stand-in` is a small synthetic dataset with the same folders and file formats. `food101-500px` has the same
 images as `food101`, stored with their longer side limited to 500 pixels.
 
-Users can also prepare datasets from their own images, under any other name. The facts of these datasets are in their
-manifests, in the folder of prepared datasets.
+Users can also prepare custom datasets under any other name. Their properties are read from their manifests, in the
+folder of prepared datasets.
 
-A public dataset may also be prepared from a *copy*: somebody else's parquet files, whose images or splits may differ
-from the owner's. The copy takes the dataset's name, but has a `split_id` of its own, and so its runs have other keys.
+A public dataset may also be prepared from a *copy*: third-party parquet files whose images or splits may differ from
+the original. A copy has the dataset's name but a different `split_id`, and therefore different run keys.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ SYNTHETIC_CLASSES = 5
 SYNTHETIC_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
 MANIFEST = "manifest.json"
-READERS_PACKAGE = "harness.data.readers"  # it lies above this package, which therefore knows it only by its name
+READERS_PACKAGE = "harness.data.readers"  # a higher layer, so it is imported lazily by name
 CUSTOM_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
-# the `split_id` of a custom dataset is this text and a hash of all images, labels and splits
+# the `split_id` of a custom dataset is this prefix followed by a hash of all images, labels and splits
 CUSTOM_SPLIT_PREFIX = "content-"
-# the `split_id` of a copy has the sizes of its three splits, and such a hash
+# the `split_id` of a copy contains the sizes of its three splits and a content hash
 _COPY_SPLIT_ID = re.compile(r"copy-([1-9][0-9]{0,7})-([1-9][0-9]{0,7})-([1-9][0-9]{0,7})-[0-9a-f]{16}")
 
-# What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
-# Images that are `unlabelled` serve only for pretraining, so all of them are in the split `train`.
+# The label type: a class, multiple labels, boxes, a segmentation mask, or a depth map in metres. `unlabelled` datasets
+# are only for pretraining, so all their images are in the `train` split.
 RecordType = Literal["class", "labels", "boxes", "mask", "depth", "unlabelled"]
 MainMetric = Literal["top1", "mean_per_class", "map11", "ap50", "miou", "depth"]
 
 
 @dataclass(frozen=True, kw_only=True)
 class DatasetFacts:
-    """Holds what runs compute with, apart from the images; addresses and descriptions do not belong here.
+    """The properties of a dataset that affect runs. URLs and descriptions do not belong here.
 
     Attributes:
         version: a number that changes whenever the images or labels of the dataset change.
-        split_id: the name of the rule that divides the dataset into splits, or a hash of the lists of images in each
-            split. `official` is the owner's valid split. `random-N` holds out N training images, and `balanced-N` N of
-            each class, selected by a hash of their names.
+        split_id: the name of the splitting rule, or a hash of the image lists of the splits. `official` is the official
+            validation split. `random-N` holds out N training images, and `balanced-N` holds out N per class, selected
+            by a hash of the image names.
         store: how images are stored. `original` keeps the JPEG files unchanged, `raw` stores pixels without
             compression, for images that all have the same size, and `longest-side-N` shrinks images whose longer side
             has more than N pixels.
@@ -106,18 +106,18 @@ class DatasetFacts:
 
 
 class DatasetReader(Protocol):
-    """The names that the file of a public dataset defines.
+    """The interface of the module that defines a public dataset.
 
     Attributes:
         FACTS: its sizes, its kind of labels and its metric.
-        TITLE: what captions call it.
+        TITLE: the name shown in captions.
         LAYOUT: the files that the folder with the original dataset must contain.
         WHERE: where to get these files.
 
-    The file defines these only if they apply:
-        OWNER_FILES: the address and the MD5 of each file that can be downloaded without an account.
-        HUB_COPY: the repository and revision of a copy on Hugging Face, which is tried if the owner fails.
-        READS_PARQUET: True if `read` takes parquet files for the original, so that they are no copy.
+    Optional attributes:
+        OWNER_FILES: the URL and the MD5 of each file that can be downloaded without an account.
+        HUB_COPY: the repository and revision of a copy on Hugging Face, used if the original download fails.
+        READS_PARQUET: True if the original is distributed as parquet files, which then do not count as a copy.
 
     """
 
@@ -127,23 +127,23 @@ class DatasetReader(Protocol):
     WHERE: str
 
     def read(self, source: Path, facts: DatasetFacts) -> Any:
-        """Return the SourceDataset in the folder `source`; `facts` are FACTS, or those of the stand-in."""
+        """Return the SourceDataset in the folder `source`. `facts` describes the real or the synthetic dataset."""
 
     def write_synthetic(self, target: Path, facts: DatasetFacts) -> None:
-        """Write a small generated dataset with the same layout as the real one to the folder `target`."""
+        """Write a small synthetic dataset with the same layout as the real one to the folder `target`."""
 
 
 # Any dataset
 
-_local: dict[str, DatasetFacts] = {}  # the custom datasets and the copies that this process has met
+_local: dict[str, DatasetFacts] = {}  # the custom datasets and the copies that this process has looked up
 _assumed = ContextVar[Mapping[str, DatasetFacts]]("assumed_datasets")
 
 
 def find_dataset(name: str, folder: Path | None = None) -> DatasetFacts | None:
-    """Return the facts of the dataset that a name means; None if it means none.
+    """Return the properties of a dataset, or None if the name is unknown.
 
-    Given the `folder` of prepared datasets, look for a custom dataset or a copy there. What is found holds for later
-    calls without a folder, so that a spec never waits for the disk, and a run keeps the facts with which it began.
+    If the `folder` of prepared datasets is given, also look there for a custom dataset or a copy. The result is cached
+    for later calls without a folder, so specs never read the disk and a run's dataset properties never change.
     """
     if assumed := _assumed.get({}).get(name):
         return assumed
@@ -162,7 +162,7 @@ def depends_on_folder(name: str) -> bool:
 
 
 def dataset_facts(name: str, folder: Path | None = None) -> DatasetFacts:
-    """Return what `find_dataset` finds; raise DataError if it finds nothing."""
+    """Like `find_dataset`, but raise DataError if the name is unknown."""
     if facts := find_dataset(name, folder):
         return facts
     remedy = "`harness prepare` lists the datasets, and --imagefolder or --parquet adds your own"
@@ -186,13 +186,13 @@ def list_datasets(folder: Path | None = None) -> list[str]:
 
 
 def remember_datasets(datasets: Mapping[str, DatasetFacts]) -> None:
-    """Make the custom datasets of an experiment known, in case that they are not prepared here."""
+    """Register an experiment's custom datasets, in case they are not prepared on this machine."""
     _local.update({name: facts for name, facts in datasets.items() if not find_dataset(name)})
 
 
 @contextmanager
 def assume_datasets(datasets: Mapping[str, DatasetFacts]) -> Iterator[None]:
-    """Let names mean the datasets of results from elsewhere, whichever are prepared here."""
+    """Temporarily resolve names to the datasets of external results, instead of the locally prepared datasets."""
     token = _assumed.set(datasets)
     try:
         yield
@@ -202,7 +202,7 @@ def assume_datasets(datasets: Mapping[str, DatasetFacts]) -> Iterator[None]:
 
 def _read_prepared_facts(name: str, folder: Path) -> DatasetFacts | None:
     """Return the facts of a custom dataset or of a copy; None if it is neither, or its manifest is damaged."""
-    if not CUSTOM_NAME_PATTERN.fullmatch(name):  # it may lead out of the folder, or to a dataset that is being written
+    if not CUSTOM_NAME_PATTERN.fullmatch(name):  # the name could escape the folder, or match a partly written dataset
         return None
     try:
         content = json.loads(read_file(folder / name / MANIFEST))
@@ -236,29 +236,29 @@ def list_public_datasets() -> list[str]:
 
 
 def original_name(name: str) -> str:
-    """Return a name without the suffix of a stand-in or of smaller images."""
+    """Strip the suffix of a synthetic or resized version from a dataset name."""
     return re.sub(rf"({SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
 
 
 def find_reader(name: str) -> DatasetReader:
-    """Return the file of a public dataset, which also reads its stand-in and its versions with smaller images."""
+    """Return the module of a public dataset, which also reads the synthetic and resized versions."""
     return import_module(f"{READERS_PACKAGE}.{original_name(name).replace('-', '_')}")
 
 
 def is_public(name: str) -> bool:
-    """Return whether a name is that of a public dataset, or of one of its versions."""
+    """Return whether a name refers to a public dataset or one of its versions."""
     original = original_name(name)
     return original in list_public_datasets() and name in _list_versions(original)
 
 
 def original_facts(name: str) -> DatasetFacts:
-    """Return the facts of a public dataset as its owner distributes it, even if a copy is prepared."""
+    """Return the properties of the original public dataset, even if a copy is prepared."""
     return _list_versions(original_name(name))[name]
 
 
 @cache
 def _list_versions(name: str) -> dict[str, DatasetFacts]:
-    """Return a public dataset, its stand-in and its versions with smaller images, by their names."""
+    """Return a public dataset and its synthetic and resized versions, by name."""
     real = find_reader(name).FACTS
     versions = {name: real}
     if not real.is_toy:
@@ -270,7 +270,7 @@ def _list_versions(name: str) -> dict[str, DatasetFacts]:
 
 
 def _synthetic_facts(real: DatasetFacts) -> DatasetFacts:
-    """Return the properties of a stand-in: a few small images of a few classes, split like the real dataset."""
+    """Return the properties of a synthetic dataset: a few images of a few classes, split like the real dataset."""
     classes = min(real.classes, SYNTHETIC_CLASSES)
     train, valid, test = (max(classes, 1) * SYNTHETIC_PER_CLASS[split] for split in ("train", "valid", "test"))
     return replace(real, classes=classes, train_images=train, valid_images=valid, test_images=test, is_toy=True)
@@ -309,7 +309,7 @@ def describe_copy_difference(name: str, split_id: str) -> str:
     ours = _describe_sizes(copy)
     papers = _describe_sizes(original_facts(name))
     if ours != papers:
-        return f"it has {ours} images, and the original {papers} images"
+        return f"it has {ours} images, and the original has {papers} images"
     return "it does not mark difficult objects" if copy.record == "labels" else ""
 
 

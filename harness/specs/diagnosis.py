@@ -1,4 +1,7 @@
-"""Say from the reports of a pretraining whether it is learning, has collapsed or has diverged; no labels are needed."""
+"""Detect from a pretraining run's metrics whether it is learning, has collapsed or has diverged.
+
+No labels are needed. `spread` is the output standard deviation (as in SimSiam), normalised so that 1 is healthy.
+"""
 
 from __future__ import annotations
 
@@ -11,19 +14,19 @@ from typing import Literal
 COLLAPSED_BELOW_SPREAD = 0.2
 COLLAPSED_BELOW_RANK = 1.5
 LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
-NEAR_COLLAPSE = 2  # a spread or an effective rank below so many times its limit is worth a warning
+NEAR_COLLAPSE = 2  # warn if the output std or the effective rank is below this multiple of its collapse threshold
 
 LearningState = Literal["starting", "learning", "collapsed", "diverged"]
 
 
 @dataclass(frozen=True)
 class Diagnosis:
-    """How a pretraining is doing, with the last values that it has reported.
+    """The state of a pretraining run, with its latest metrics.
 
     Attributes:
-        knn: an accuracy in percent.
-        initial_knn: this accuracy before the first update, if it was measured.
-        highest_spread: the highest of all spreads so far.
+        knn: the kNN accuracy in percent.
+        initial_knn: the kNN accuracy before the first step, if it was measured.
+        highest_spread: the highest output std so far.
 
     """
 
@@ -36,7 +39,7 @@ class Diagnosis:
 
     @property
     def verdict(self) -> str:
-        """Return the state; `learning` only rules out a collapse and a divergence, so add what speaks against it."""
+        """Return the state with any warning signs, since `learning` only rules out collapse and divergence."""
         doubts = " and ".join(self._describe_doubts()) if self.state == "learning" else ""
         return f"{self.state}, but {doubts}" if doubts else self.state
 
@@ -44,22 +47,22 @@ class Diagnosis:
         if self.knn is not None and self.initial_knn is not None:
             lost = round(self.initial_knn - self.knn, 1)
             if lost > 0:
-                yield f"kNN is {lost:.1f} below its start"
+                yield f"kNN is {lost:.1f} below its initial value"
         spread, highest = self.spread, self.highest_spread
         if spread is not None and highest and spread < min(NEAR_COLLAPSE * COLLAPSED_BELOW_SPREAD, highest / 2):
-            yield f"spread has fallen from {highest:.2f} towards a collapse"
+            yield f"output std has fallen from {highest:.2f} towards collapse"
         if self.effective_rank is not None and self.effective_rank < NEAR_COLLAPSE * COLLAPSED_BELOW_RANK:
-            yield "rank is near a collapse"
+            yield "rank is close to collapse"
 
     def describe(self) -> str:
-        """Return a text such as `learning: spread 0.81, rank 23.4, kNN 61.2 %`."""
-        forms = (("spread {:.2f}", self.spread), ("rank {:.1f}", self.effective_rank), ("kNN {:.1f} %", self.knn))
+        """Return a text such as `learning: output std 0.81, rank 23.4, kNN 61.2 %`."""
+        forms = (("output std {:.2f}", self.spread), ("rank {:.1f}", self.effective_rank), ("kNN {:.1f} %", self.knn))
         numbers = ", ".join(form.format(value) for form, value in forms if value is not None)
         return f"{self.verdict}: {numbers}" if numbers else self.verdict
 
 
 def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
-    """Return whether a run has collapsed: the mean of its last spreads or effective ranks is too low."""
+    """Return whether the recent mean of the output std or of the effective rank is below its collapse threshold."""
     return _has_low_spread(spreads) or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
 
 
@@ -68,21 +71,21 @@ def _has_low_spread(spreads: Sequence[float]) -> bool:
 
 
 def _is_spread_rising(spreads: Sequence[float]) -> bool:
-    """Return whether the spread is still too low, but has just risen above all of its earlier values."""
+    """Return whether the output std is still too low, but has just risen above all of its earlier values."""
     return len(spreads) > 1 and spreads[-1] > max(spreads[:-1]) and _has_low_spread(spreads)
 
 
 def list_values(reports: Sequence[Mapping[str, float]], metric: str) -> list[float]:
-    """Return the finite values that a pretraining has reported for a metric such as `loss`."""
+    """Return the finite values that a pretraining run has reported for a metric such as `loss`."""
     values = [report.get(f"pretrain.{metric}", math.nan) for report in reports]
     return [value for value in values if math.isfinite(value)]
 
 
 def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str) -> Diagnosis | None:
-    """Return the diagnosis of a run in a state such as `running`; None if it has reported nothing of a pretraining.
+    """Diagnose a run whose state is `run_state`, such as `running`. Return None if it has no pretraining metrics.
 
-    A run is `starting` until it has enough reports for the rule of a collapse, because the projections of an untrained
-    network often look collapsed. For the same reason, it stays so while a low spread is higher than ever before.
+    A run is `starting` until it has enough reports to detect collapse, because an untrained network's projections often
+    look collapsed. For the same reason, it remains `starting` while a low output std keeps reaching new highs.
     """
     losses = list_values(reports, "loss")
     spreads = list_values(reports, "spread")
@@ -99,7 +102,7 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
         state = "collapsed"
     else:
         state = "learning"
-    # the report before the first update is the only one without a loss
+    # the report before the first step is the only one without a loss
     initial_knn = reports[0].get("pretrain.knn_valid") if reports and "pretrain.loss" not in reports[0] else None
     return Diagnosis(state, _last(spreads), _last(ranks), _last(accuracies), initial_knn, max(spreads, default=None))
 

@@ -1,6 +1,6 @@
-"""Define the encoders that are not simply a pretrained ResNet of ours: imported ones, backbones and untrained ones.
+"""Define imported encoders, backbones and untrained encoders.
 
-A backbone is an encoder that is trained here, but whose architecture or first weights come from elsewhere.
+A backbone is an encoder that is trained here, but whose architecture or initial weights come from elsewhere.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ class ImportedEncoderSpec(EncoderSpec):
     """An imported encoder, which was trained by another project.
 
     Attributes:
-        encoder: the name of one of our encoders, a text that describes the layers of another ResNet, or the name
-            of the architecture in its library.
+        encoder: the name of a built-in encoder, a description of another ResNet's layers, or the architecture's name in
+            its library.
         padding, inputs: how convolutions pad images, and how pixels are scaled; see
             harness.models.interop.resnets.
         library: what builds the network: this project (a ResNet), timm, transformers, or a user's Python file.
         definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
             Python file with the source that it imports. The folder of the run has a copy.
-        mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
-        features: the length of the vectors of a network that another library builds.
-        fingerprint: for a Python file, an image size followed by a few numbers that its features of noise give. Its
-            code and weights do not tell all, because the packages that it imports may change.
+        mean, std: the per-channel input normalisation for RGB values in [0, 1]; None if `inputs` determines it.
+        features: the feature dimension of a network from another library.
+        fingerprint: for a Python file, an image size followed by a few statistics of the features of a noise input.
+            Code and weights alone do not identify the encoder, because imported packages may change.
         norm: the normalisation layers of a ResNet that this project builds.
         augmentation_style, interpolation: the settings of the pretraining, if the encoder was trained by this project.
 
@@ -66,7 +66,7 @@ class ImportedEncoderSpec(EncoderSpec):
 
     @property
     def cost_name(self) -> str:
-        """Return the name and width of a ResNet; of another library's network, only the key tells the layers."""
+        """Return a ResNet's name and width. Networks from other libraries are identified by their run key."""
         if self.library == "harness":
             return super().cost_name
         return f"{re.sub(r'[^A-Za-z0-9_.-]', '_', self.encoder)}@{run_key(self)}"
@@ -85,7 +85,7 @@ class ImportedEncoderSpec(EncoderSpec):
 
     @property
     def definition_file(self) -> str:
-        """Return the name that the file from which a library builds the network has in the folder of the run."""
+        """Return the name of the network definition file in the run's folder."""
         return "network.py" if self.library == "python" else "network.json"
 
     def with_seed(self, seed: int) -> Self:
@@ -97,12 +97,12 @@ class Backbone:
     """All that is needed to build a backbone.
 
     Attributes:
-        imported: the import that has its architecture; None for a model of timm, which is built from its name.
-        continues: whether it starts with the weights of `imported`.
-        timm_name: the name of the model of timm.
-        image_size: the side in pixels of the images for which the model of timm is built.
-        arguments: replace those with which timm builds the model.
-        init: how an imported ResNet draws random weights; other libraries initialise their networks themselves.
+        imported: the imported encoder that provides the architecture; None for a timm model built by name.
+        continues: whether training starts from the weights of `imported`.
+        timm_name: the name of the timm model.
+        image_size: the input size for which the timm model is built, in pixels.
+        arguments: overrides for the timm model's keyword arguments.
+        init: the weight initialisation of an imported ResNet. Other libraries initialise their networks themselves.
         mean, std: replace the normalisation of `imported`, or ImageNet's.
 
     """
@@ -127,10 +127,10 @@ class Backbone:
 
 
 class TrainableEncoderSpec(EncoderSpec):
-    """An encoder before or after a pretraining, which is one of our ResNets or a backbone."""
+    """A built-in ResNet or a backbone, before or after pretraining."""
 
     def describe_backbone(self) -> Backbone | None:
-        """Return the backbone; None for one of our ResNets that starts with random weights."""
+        """Return the backbone; None for a built-in ResNet that starts with random weights."""
         raise NotImplementedError
 
     @property
@@ -145,7 +145,7 @@ class TrainableEncoderSpec(EncoderSpec):
 
 
 def find_backbone(spec: EncoderSpec) -> Backbone | None:
-    """Return what builds any encoder that is not simply one of our ResNets; an import is its own backbone."""
+    """Return an encoder's backbone, or None for a built-in ResNet. An imported encoder is wrapped as a backbone."""
     if isinstance(spec, ImportedEncoderSpec):
         return Backbone(imported=spec, continues=True)
     return spec.describe_backbone() if isinstance(spec, TrainableEncoderSpec) else None
@@ -161,7 +161,7 @@ def find_own_normalisation(imported: ImportedEncoderSpec | None) -> tuple[Channe
 
 
 def find_import_key(spec: EncoderSpec) -> str | None:
-    """Return the key of the import whose files an encoder needs; None if it needs none."""
+    """Return the run key of the imported encoder whose files this encoder needs, or None."""
     backbone = find_backbone(spec)
     return run_key(backbone.imported) if backbone and backbone.imported else None
 
@@ -184,7 +184,7 @@ class UntrainedEncoderSpec(TrainableEncoderSpec):
     init: Init = neutral("deepmind")
 
     def canonical(self) -> Self:
-        """Drop `init` beside a backbone, which says itself how it is initialised."""
+        """Reset `init` if there is a backbone, because the backbone defines the initialisation."""
         return self if self.backbone is None else replace(self, init="deepmind")
 
     def describe_backbone(self) -> Backbone | None:

@@ -1,6 +1,6 @@
-"""Find a kind of evaluation by its name, which is that of its folder in harness/evaluation.
+"""Look up a kind of evaluation by the name of its folder in harness/evaluation.
 
-The folder's spec.py names as `CONFIG` the class of its files in experiments/evaluations, and imports no torch.
+The folder's spec.py sets `CONFIG` to the class for its files in experiments/evaluations, and must not import torch.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ def parse_spec(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment
     if issubclass(cls, CandidateGrid):
         cls = cls.candidate_class
     spec = from_dict(cls, raw, bounded=False)
-    assert isinstance(spec, of), f"{kind} is no {of.__name__}"
+    assert isinstance(spec, of), f"{kind} is not a {of.__name__}"
     return spec
 
 
 @cache
 def find_metric(name: str) -> Metric | None:
-    """Return the metric with a complete name, such as `semi.valid.top1`; None for other values that runs report."""
+    """Return the metric with a full name, such as `semi.valid.top1`; None for other values that runs report."""
     declared = {metric.name: metric for metric in NAMED_METRICS}
     for config in find_kinds().values():
         declared |= {metric.name: metric for metric in config.metrics}

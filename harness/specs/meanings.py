@@ -1,4 +1,4 @@
-"""List the settings of a spec with their meanings, which stand under `Attributes:` in its docstrings."""
+"""List the settings of a spec with their descriptions, taken from `Attributes:` in its docstrings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from dataclasses import fields, is_dataclass
 from typing import get_type_hints
 
-# fields that identify a run, or follow from its table or its dataset
+# fields that identify a run, or are determined by its table or its dataset
 _NOT_SETTINGS = frozenset(
     {"kind", "recipe_version", "evaluation", "evaluation_version", "subject", "seed"}
     | {"version", "split_id", "store", "is_toy", "definition", "transform"}
@@ -17,7 +17,7 @@ _ATTRIBUTE = re.compile(r"^ {4}(\w+(?:, \w+)*): (.+(?:\n {8}.+)*)", re.MULTILINE
 
 
 def list_settings(cls: type) -> dict[str, str]:
-    """Return the meaning of each setting of a dataclass by its dotted name; it is empty if no docstring gives one."""
+    """Return the description of each setting of a dataclass by dotted name, or "" for an undocumented setting."""
     described = _read_attributes(cls)
     hints = get_type_hints(cls)
     meanings: dict[str, str] = {}
@@ -31,7 +31,7 @@ def list_settings(cls: type) -> dict[str, str]:
 
 
 def _read_attributes(cls: type) -> dict[str, str]:
-    """Return the entries under `Attributes:` of a class and its bases; those of a subclass take precedence."""
+    """Return the `Attributes:` entries of a class and its bases. Subclasses take precedence."""
     described = {}
     for base in reversed(cls.__mro__):
         _, _, attributes = inspect.cleandoc(base.__doc__ or "").partition("Attributes:")

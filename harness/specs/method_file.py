@@ -1,4 +1,4 @@
-"""Read which settings follow from the Python file of a custom method, without executing the file."""
+"""Read the settings of a custom method from its Python file, without running the file."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from harness.specs.code_file import (
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
 from harness.specs.unused_settings import list_descriptive_settings, list_unused_settings
 
-# This number is part of the key of every run with a custom method. If methods get other arguments, or if the same
-# arguments have another meaning, increase it here and in harness.specs.custom_method.MethodSource.
+# This number is part of the key of every run with a custom method. If the arguments that methods receive change, even
+# only in meaning, increase it here and in harness.specs.custom_method.MethodSource.
 METHOD_INTERFACE_VERSION = 1
-METHOD_COPY_NAME = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
+METHOD_COPY_NAME = "method.py"  # each run imports this copy of the file from its folder
 DESCRIPTION_SUFFIX = ".json"
-PROBE_PREFIX = "linear."  # of the settings in a method's recipe that belong to its linear probe
+PROBE_PREFIX = "linear."  # prefix of the linear probe settings in a method's recipe
 
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
@@ -60,18 +60,18 @@ class _DecoratorArguments:
 
 @dataclass(frozen=True, kw_only=True)
 class MethodFile:
-    """The settings that follow from the file of a method, by dotted name; they hold a hash of its code, but no code.
+    """The settings from a method's file, by dotted name. It contains a hash of the code, but not the code.
 
     Attributes:
-        file, line: what messages call the file, and the line of its decorator.
+        file, line: the file name shown in messages, and the line of the decorator.
         name, sha256: the name of the function or class, and the hash of the code.
         settings: the method's own settings with their defaults.
-        objective: the other settings that follow from the form of the method.
+        objective: the settings that the method's decorator and code determine.
         recipe, probe: how its pretraining and its linear probe differ from BYOL's, at the paper's scale. The names
             are as the file spells them; `read_method_settings` in harness/config resolves and checks them.
-        note: what stands below every table with the method.
-        unused: the settings that its code certainly ignores.
-        descriptive: the settings with which its recipe may describe the code, even if the code ignores them.
+        note: the text printed below every table with the method.
+        unused: the settings that the code provably ignores.
+        descriptive: the settings that the recipe may declare as a description of the code, even if they are unused.
 
     """
 
@@ -93,14 +93,14 @@ class MethodFile:
 
     @property
     def fixed(self) -> dict[str, Any]:
-        """Return the settings that follow from the code, and that neither a recipe nor a cell can change."""
+        """Return the settings that the code determines, which neither a recipe nor a cell can change."""
         return self.objective | {METHOD_SETTINGS_KEY: self.settings}
 
 
 def read_method(path: Path) -> MethodFile:
-    """Read the file of a method; raise ConfigError, with the line, if it is no method.
+    """Read a method's file. Raise ConfigError, with the line number, if it does not define a valid method.
 
-    An experiment from a results file or from MLflow has no code, but a description in its place.
+    An experiment from a results file or from MLflow contains a description of the method instead of its code.
     """
     display_name = display_path(path)
     if described := find_description(MethodFile, path, DESCRIPTION_SUFFIX):
@@ -145,7 +145,7 @@ def read_method(path: Path) -> MethodFile:
 
 
 def _list_objective_settings(function: _Definition, declared: _DecoratorArguments, sha256: str) -> dict[str, Any]:
-    """Return the settings of the objective that follow from a method's code and from its decorator."""
+    """Return the objective settings that a method's code and decorator determine."""
     return {
         "objective.name": "own",
         "objective.method": {
@@ -160,7 +160,7 @@ def _list_objective_settings(function: _Definition, declared: _DecoratorArgument
         },
         "objective.predictor": declared.predictor,
         "objective.target": declared.target,
-        # the settings of the built-in losses get the values that have no effect
+        # disable the settings of the built-in losses
         "objective.beta": 0.0,
         "objective.temperature": None,
         "objective.normalization": "l2",
@@ -176,10 +176,10 @@ def check_required_packages(source: bytes, path: Path) -> None:
     for pin in declared.requires:
         name, _, version = pin.partition("==")
         installed = next(iter(metadata.distributions(name=name)), None)
-        # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
+        # as in pip, 0.26.0 also matches builds such as 0.26.0+cpu
         if installed is None or version not in (installed.version, installed.version.partition("+")[0]):
             state = f"version {installed.version} is" if installed else "it is not"
-            raise ConfigError(f"{path}: requires {pin}, but {state} installed", f"`pip install {pin}` installs it")
+            raise ConfigError(f"{path}: requires {pin}, but {state} installed", f"run `pip install {pin}`")
 
 
 def _check_pins(function: _Definition, declared: _DecoratorArguments) -> None:
@@ -199,7 +199,7 @@ def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
         raise CodeFileError(tree, problem)
     function, call = decorated[0]
     if call.args:
-        raise CodeFileError(call, "@method takes its arguments by name: predictor=..., target=...")
+        raise CodeFileError(call, "@method takes only keyword arguments: predictor=..., target=...")
     arguments = {str(argument.arg): read_literal(argument.value) for argument in call.keywords}
     declared = convert_literal(_DecoratorArguments, arguments, call, "")
     if isinstance(function, ast.FunctionDef):  # these two decide which tensors a function gets
@@ -219,7 +219,7 @@ def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> It
     if isinstance(function, ast.ClassDef):
         methods = {part.name: part for part in function.body if isinstance(part, ast.FunctionDef)}
         if "__init__" not in methods:
-            if any(ast.unparse(base) != "Method" for base in function.bases):  # it inherits one, as from BYOL
+            if any(ast.unparse(base) != "Method" for base in function.bases):  # `__init__` is inherited, e.g. from BYOL
                 return
             raise CodeFileError(function, f"{function.name} needs `def __init__(self, spec, encoder, ...)`")
         function = methods["__init__"]
@@ -243,7 +243,7 @@ def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> It
 
 
 def _check_ranges(function: _Definition, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
-    """Check that no range is empty, and that only settings which are numbers have bounds."""
+    """Check that no range is empty, and that only numeric settings have bounds."""
     numbers = [name for name, default in settings.items() if type(default) in (int, float)]
     bounds = declared.bounds or {}
     for name in bounds:

@@ -12,7 +12,7 @@ from harness.core.from_dict import renamed_fields
 from harness.specs.pretraining import OptimizerSpec, ScheduleSpec
 from harness.specs.views import ViewSpec
 
-# for the settings whose names begin with each prefix, the current last part of a name by the old one
+# for each prefix of a dotted name, maps the old last part to the current last part
 RENAMED = {
     "optimizer.": renamed_fields(OptimizerSpec),
     "schedule.": renamed_fields(ScheduleSpec),
@@ -50,6 +50,6 @@ def update_keys(value: Any, prefix: str = "") -> Any:
     updated = {}
     for key, item in value.items():
         name = update_name(f"{prefix}{key}").removeprefix(prefix)
-        is_renamed = name != str(key) and name not in value  # beside the new name, the old one is refused later
+        is_renamed = name != str(key) and name not in value  # giving both names is rejected later
         updated[name if is_renamed else key] = update_keys(item, f"{prefix}{name}.")
     return updated

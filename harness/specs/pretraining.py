@@ -1,8 +1,7 @@
-"""Define the settings of a pretraining.
+"""Define the settings of a pretraining run.
 
-Two pretrainings are the same run if and only if all their settings are equal. Settings that say where and how a run
-executes (devices, workers, reporting intervals, folders) are not part of a spec. The names of settings follow the BYOL
-paper.
+Two pretraining runs are the same if and only if all their settings are equal. Runtime settings (devices, workers,
+logging intervals, folders) are not part of a spec. Setting names follow the BYOL paper.
 """
 
 from __future__ import annotations
@@ -46,32 +45,32 @@ from harness.specs.encoders import (
 from harness.specs.style import AugmentationStyle, Interpolation, ViewStyle
 from harness.specs.views import ViewPair, ViewSpec
 
-# a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
+# a smoke test trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 SMOKE_TEST_EPOCHS = 2
-USUAL_EXCLUSIONS = "usual"  # the word in `optimizer.no_decay` that is no pattern
+USUAL_EXCLUSIONS = "usual"  # a keyword in `optimizer.no_decay`; all other entries are patterns
 
-# the targets that a moving average becomes with these decay rates; a custom class still needs the number
+# the targets that are equivalent to an EMA with these decay rates; a custom class still needs the decay rate itself
 _LIMITS_OF_AVERAGE: dict[float | None, Literal["stop_gradient", "constant"]] = {0.0: "stop_gradient", 1.0: "constant"}
 
 OptimizerName = Literal["lars", "sgd", "adam", "adamw"]
-ADAMS = ("adam", "adamw")  # a learning rate means the same for both
+ADAMS = ("adam", "adamw")  # these share a learning rate scale
 
 
 @dataclass(frozen=True, kw_only=True)
 class PretrainData:
-    """The images on which a pretraining trains.
+    """The pretraining dataset and its preprocessing.
 
     `version`, `split_id`, `store` and `is_toy` are properties of the dataset, which are filled in automatically.
 
     Attributes:
         dataset: the name of the dataset.
         split: the images to train on; `train+valid` includes the validation images.
-        image_size: the height and width of the images that the encoder gets, in pixels.
-        augmentation_style: whose definitions of crop sampling, resizing, colour jitter and blur are used: `deepmind`
-            for BYOL's released code, or `torchvision` for recipes that were written for PyTorch.
+        image_size: the height and width of the encoder's input, in pixels.
+        augmentation_style: the implementation of cropping, resizing, colour jitter and blur: `deepmind` for BYOL's
+            reference implementation, or `torchvision` for recipes written for PyTorch.
         interpolation: how crops are resized, `bicubic` or `bilinear`. The style `torchvision` also antialiases.
-        mean, std: by which the encoder's input is normalised, for red, green and blue from 0 to 1. None means the
-            values that come with the encoder's file or weights, or else ImageNet's.
+        mean, std: the per-channel input normalisation for RGB values in [0, 1]. None uses the values from the encoder's
+            file or weights, or else the ImageNet statistics.
 
     """
 
@@ -109,36 +108,35 @@ class ModelSpec:
     encoder.
 
     Attributes:
-        norm: the type of all norm layers. With group norm, the layers of encoder, projector and predictor also
-            standardise their weights, and the network uses no batch statistics. Encoders from timm or a Python file
-            keep their own norm layers.
-        output_norm: whether the projector ends in batch norm that scales but adds no offset, as in the original SimCLR.
-        projector_norm: whether a norm follows the hidden layers of the projector; solo-learn's SimCLR has none.
-        predictor_norm: whether a norm follows the hidden layers of the predictor; the RAFT paper's have none.
+        norm: the type of all norm layers. Group norm also enables weight standardisation in the encoder, projector and
+            predictor, and uses no batch statistics. Encoders from timm or a Python file keep their norm layers.
+        output_norm: whether the projector ends in batch norm with a scale but no bias, as in the original SimCLR.
+        projector_norm: whether the projector's hidden layers are followed by a norm; false in solo-learn's SimCLR.
+        predictor_norm: whether the predictor's hidden layers are followed by a norm; false in the RAFT paper.
         head_bias: whether the last layers of projector and predictor have a bias; hidden layers always have one.
         predictor_start: how the predictor's weights are initialised; `identity` requires a predictor that is a single
             square layer.
-        init: how our ResNets and heads draw their initial weights. `deepmind` is the truncated normal distribution of
-            BYOL's released code. `torchvision` is Kaiming normal (fan out) for convolutions, and PyTorch's default for
-            linear layers and for a 3x3 stem. Encoders from timm or a Python file initialise themselves.
-        initial_scale: a factor on all initial weights of convolutions and linear layers.
+        init: the weight initialisation of the built-in ResNets and heads. `deepmind` is the truncated normal of BYOL's
+            reference implementation. `torchvision` is Kaiming normal (fan out) for convolutions, and PyTorch's default
+            for linear layers and for a 3x3 stem. Encoders from timm or a Python file initialise themselves.
+        initial_scale: a multiplier for the initial weights of all convolutions and linear layers.
         residual_scale: the initial scale (gamma) of the last norm in each residual block. It is 1 in the paper's runs,
-            and 0 in the released code, whose README mentions the difference.
-        target_start: the initial weights of a target network: a `copy` of the online network's, as in the paper's
-            pseudo-code, or `random` ones of its own, as in the released code.
-        encoder: the architecture of the encoder: one of our ResNets such as `resnet50`, a model of timm such as
-            `timm/vit_small_patch16_224`, a Python file, or any other encoder, whose weights are not used.
-        weights: the encoder from whose weights the training continues, such as `timm/resnet50.tv_in1k` or a file; it
-            implies the architecture. None for random weights.
-        calibrate_norms: whether the batch norms of these weights are first rewritten for the statistics of the training
-            images, so that the encoder gives the same features in training mode as in eval mode. They are, unless a
-            recipe or `--set` says false.
-        arguments: the arguments with which timm builds the encoder, by name, such as `drop_path_rate`.
+            and 0 in the reference implementation, whose README mentions the difference.
+        target_start: the target network's initial weights: a `copy` of the online network, as in the paper's
+            pseudo-code, or independent `random` weights, as in the reference implementation.
+        encoder: the encoder architecture: a built-in ResNet such as `resnet50`, a timm model such as
+            `timm/vit_small_patch16_224`, a Python file, or any other encoder (without its weights).
+        weights: pretrained weights to start from, such as `timm/resnet50.tv_in1k` or a file. They also determine the
+            architecture. None for random initialisation.
+        calibrate_norms: whether to first recalibrate the batch norm layers of pretrained weights on the training
+            images, so that the encoder gives the same features in training mode as in eval mode. Enabled unless a
+            recipe or `--set` disables it.
+        arguments: keyword arguments for the timm model, such as `drop_path_rate`.
         definition: the identity of the imported encoder that `encoder` names, which is filled in automatically.
-        width: a factor on the number of channels in the encoder.
-        projector: the widths of the projector's layers; the last is the size of a projection.
-        predictor: the widths of the predictor's layers; None if no predictor is trained. The last follows a typed
-            `projector`.
+        width: the encoder's width multiplier.
+        projector: the widths of the projector's layers; the last width is the projection dimension.
+        predictor: the widths of the predictor's layers; None if no predictor is trained. Overriding `projector` also
+            sets the predictor's last width.
 
     """
 
@@ -164,7 +162,7 @@ class ModelSpec:
 
 @dataclass(frozen=True, kw_only=True)
 class ObjectiveSpec:
-    """The loss function of a pretraining, and the target network that it needs.
+    """The pretraining loss and its target network.
 
     Attributes:
         name: the type of the loss. `bootstrap` is the InfoNCE loss of the paper's Section 5, which is BYOL's loss for
@@ -172,28 +170,26 @@ class ObjectiveSpec:
             paper: the distance between the predictions of both views, plus `cross_model` times the distance of these
             predictions from the target. `cross_model` is -1 for RAFT and +1 for BYOL'. `supervised` is the
             cross-entropy between labels and predictions, on one view. `own` is the loss of a custom `method`.
-        target: how the target network changes. With `ema`, the target network is a moving average of the online network
-            with decay rate tau, and with `constant`, it keeps its initial weights. With `stop_gradient`, the online
-            network is also the target network, but gets no gradient from the targets. With `online`, the online network
-            is also the target network, and gets gradients from the targets too. Supervised training has no target
-            network.
+        target: how the target network is updated. `ema` is an exponential moving average (EMA) of the online network
+            with decay rate tau. `constant` keeps the initial weights. `stop_gradient` computes the targets with the
+            online network and detaches them. `online` also backpropagates through the targets. Supervised training has
+            no target network.
         normalization: how predictions and targets are normalised before they are compared (Table 20).
         scaled: whether the InfoNCE terms are multiplied by 2 * temperature. If `scaled` is false, the loss for beta = 1
             is NT-Xent, the loss of SimCLR.
         predictor_fit: how the predictor gets its weights. `least_squares` computes the best linear predictor for every
-            batch instead of training one, and `unit_least_squares` does so for projections of length 1.
-        tangential: whether the part of the gradient that only changes the length of a projection is removed (RAFT).
-        label_smoothing: the fraction of a label's weight that is spread over all classes. Only supervised training
-            smooths labels.
-        settings: the values of the parameters of the custom method, by name.
+            batch instead of training one, and `unit_least_squares` does so for unit-norm projections.
+        tangential: whether to remove the gradient component that only changes a projection's norm (RAFT).
+        label_smoothing: the amount of label smoothing, for supervised training only.
+        settings: the custom method's hyperparameters, by name.
         predictor: whether a predictor follows the projector of the online network.
-        tau_base: the decay rate tau of the target network's moving average at the first update; 0 means the target
-            `stop_gradient`, and 1 `constant`.
-        tau_schedule: `cosine` raises tau from `tau_base` to 1 during the training; `constant` keeps it at `tau_base`.
+        tau_base: the target network's initial EMA decay rate tau. 0 is equivalent to the target `stop_gradient`, and 1
+            to `constant`.
+        tau_schedule: `cosine` raises tau from `tau_base` to 1 during training; `constant` keeps it at `tau_base`.
         beta: the weight of the negative examples in the loss: 0 for BYOL, 1 for SimCLR.
-        temperature: the number by which similarities are divided in the InfoNCE loss; None if beta is 0.
+        temperature: the temperature of the InfoNCE loss; None if beta is 0.
         cross_model: the weight of the distance between predictions and targets in the loss `align`.
-        method: the identity of the file with the custom loss, which `--method` names.
+        method: identifies the custom method's file, which is given with `--method`.
 
     """
 
@@ -223,7 +219,7 @@ class ObjectiveSpec:
         return self.predictor and self.predictor_fit == "learned"
 
     def canonical(self) -> ObjectiveSpec:
-        """Return the one form of this objective, in which every setting without effect has its neutral value."""
+        """Return the canonical form of this objective, in which every setting without effect has its neutral value."""
         if self.name == "supervised":
             bare = ObjectiveSpec(
                 name=self.name, predictor=False, target=None, tau_base=None, beta=0.0, temperature=None
@@ -246,24 +242,23 @@ class ObjectiveSpec:
 @keep_first_names
 @dataclass(frozen=True, kw_only=True)
 class OptimizerSpec:
-    """The optimizer of a pretraining.
+    """The pretraining optimizer.
 
     Attributes:
         name: the algorithm. For `lars` and `sgd` (with Nesterov momentum), the learning rate is base_lr * batch_size
             / 256 times the schedule's factor. For `adam` and `adamw`, it is base_lr times the schedule's factor.
-        momentum: the decay rate of the momentum; for `adam` and `adamw`, this is beta_1, and beta_2 is 0.999.
+        momentum: the optimizer's momentum. For `adam` and `adamw`, this is beta_1, and beta_2 is 0.999.
         trust_coefficient: the trust coefficient of LARS; None for other optimizers.
         clip_lr: whether LARS is clipped (LARC), as in solo-learn and Apex. The learning rate of a layer is then
             trust_coefficient * |w| / (|g| + weight_decay * |w|), but at most the scheduled learning rate.
-        predictor_lr_multiplier: a factor on the learning rate of the predictor (lambda in the paper).
-        projector_lr_multiplier: a factor on the learning rate of the projector (mu in the paper).
-        base_lr: the learning rate after the warm-up; for `lars` and `sgd`, that of a batch of 256 images.
-        weight_decay: the factor by which the weights are added to their gradient; `adamw` instead shrinks them in each
-            update by this factor times the learning rate.
-        clip_norm: the greatest length of the gradient of all parameters together; None for no limit.
-        no_decay: the parameters without weight decay, which LARS also does not scale: patterns of their names, such as
-            `*.prototypes.*`, and the word `usual`. This word means biases and norm parameters; for `adamw`, also
-            tokens, position embeddings, and what a network's `no_weight_decay()` names. `adam` decays all parameters.
+        predictor_lr_multiplier: the predictor's learning rate multiplier (lambda in the paper).
+        projector_lr_multiplier: the projector's learning rate multiplier (mu in the paper).
+        base_lr: the peak learning rate, reached after the warm-up. For `lars` and `sgd`, it refers to batch size 256.
+        weight_decay: the weight decay coefficient: an L2 penalty, or decoupled weight decay for `adamw`.
+        clip_norm: the maximum global gradient norm; None disables gradient clipping.
+        no_decay: the parameters excluded from weight decay and LARS adaptation: name patterns such as `*.prototypes.*`,
+            and the keyword `usual` for biases and norm parameters. With `adamw`, `usual` also covers tokens, position
+            embeddings and the network's `no_weight_decay()`. `adam` decays all parameters.
 
     """
 
@@ -291,12 +286,12 @@ class OptimizerSpec:
 @keep_first_names
 @dataclass(frozen=True, kw_only=True)
 class ScheduleSpec:
-    """The length of a pretraining and its batch sizes.
+    """The training length, learning rate schedule and batch sizes.
 
     Attributes:
-        batch_size: the number of images in an update of the weights.
-        bn_batch_size: the number of images over which batch norm computes its statistics, and among which SimCLR's
-            loss finds negatives. If it equals `batch_size`, it follows a value that is typed for that.
+        batch_size: the number of images per optimizer step, over all GPUs.
+        bn_batch_size: the number of images that share batch norm statistics and provide SimCLR's negatives. If it
+            equals `batch_size`, overriding `batch_size` changes both.
         decay: `cosine` lowers the learning rate to 0 after the warm-up; `none` keeps it constant.
         epochs: the number of passes over the training images.
         warmup_epochs: the number of epochs over which the learning rate rises from 0.
@@ -312,10 +307,10 @@ class ScheduleSpec:
 
 @dataclass(frozen=True, kw_only=True)
 class PretrainSpec(TrainableEncoderSpec, RunSpec):
-    """The complete settings of a pretraining.
+    """The complete settings of a pretraining run.
 
     Attributes:
-        precision: the number format in which the networks compute.
+        precision: the floating-point precision.
 
     """
 
@@ -338,7 +333,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         if objective.name == "supervised":
             model = replace(model, projector=(), output_norm=False, head_bias=False)
             optimizer = replace(optimizer, projector_lr_multiplier=1.0)
-            if not self.has_feature_maps:  # neither a foreign encoder nor the classifier has our norm layers
+            if not self.has_feature_maps:  # `norm` affects neither an external encoder nor the classifier
                 model = replace(model, norm="batch")
         if objective.target not in ("ema", "constant"):
             model = replace(model, target_start="copy")
@@ -352,7 +347,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             model = replace(model, predictor_norm=True)
         if len(model.projector) <= 1:
             model = replace(model, projector_norm=True)
-        if model.predictor is None and model.output_norm and model.norm == "batch":  # which subtracts any bias again
+        if model.predictor is None and model.output_norm and model.norm == "batch":  # batch norm cancels the bias
             model = replace(model, head_bias=False)
         data = self.data.canonical(model.weights or model.definition)
         return replace(self, objective=objective, model=model, optimizer=optimizer, data=data)
@@ -417,7 +412,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         return replace(self, schedule=replace(self.schedule, epochs=SMOKE_TEST_EPOCHS, warmup_epochs=warmup))
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
-        """Return the number of operations of a pretraining, and the disk space that it needs.
+        """Return the number of operations of a pretraining run, and the disk space that it needs.
 
         Each of the two views passes forward and backward through the online network, and forward through the target
         network if the target has its own weights. A backward pass counts as two forward passes. Supervised training has
@@ -461,14 +456,14 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         else:  # on a GPU, the views pass through a layer in one batch
             of_a_view = costs.transient_bytes(shape, JOINED_MAPS) * ACTIVATION_FRACTIONS[self.precision]
             transient = len(self._main_shapes()) * of_a_view
-        if self.objective.method:  # unlike BYOL's, its head may be very wide; each layer keeps about three tensors
+        if self.objective.method:  # a custom head may be very wide; each layer keeps about three tensors
             activations += 3 * PARAMETER_BYTES * len(shapes) * sum(self.model.projector)
         passes = images * (activations + transient)
         return state + max(passes, undo_bytes(self.precision, online))
 
     @property
     def has_online_classifier(self) -> bool:
-        """Whether a linear classifier learns beside the encoder, for a comparison with published runs that have one."""
+        """Whether an online linear probe is trained, for comparison with published runs that report its accuracy."""
         facts = dataset_facts(self.data.dataset)
         return self.objective.name in ("bootstrap", "align") and facts.record == "class" and not facts.is_custom
 

@@ -1,4 +1,4 @@
-"""Check the settings of a pretraining for values that contradict each other; their types have their bounds."""
+"""Check pretraining settings for contradictions. The bounds of individual settings are part of their types."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainData
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
 # the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
 ENCODER_NAMES = ("resnet_tiny", "resnet18", "resnet18_cifar", *(f"resnet{depth}" for depth in (34, 50, 101, 152, 200)))
-# a backbone brings its own initial weights, so these settings of the model can have no other values
+# a backbone initialises itself, so these model settings must keep their defaults
 BACKBONE_INITIALISATION = {"initial_scale": 1.0, "residual_scale": 1.0, "target_start": "copy"}
 
 
@@ -23,7 +23,7 @@ def check_pretrain(spec: PretrainSpec) -> None:
     _check_further_views(spec)
     _check_normalisation(spec.data)
     if (spec.objective.name == "own") != (spec.objective.method is not None):
-        raise StructureError("objective.name", "is own if, and only if, a sweep names the file of a method")
+        raise StructureError("objective.name", "must be `own` with a custom method file, and only then")
     if spec.objective.name == "supervised":
         _check_supervised(spec)
     else:
@@ -41,25 +41,25 @@ def _check_encoder(spec: PretrainSpec) -> None:
         others = (f"{TIMM_PREFIX}{model.encoder}",) if "resnet" not in model.encoder else ()
         raise StructureError("model.encoder", unknown_name_message(model.encoder, ENCODER_NAMES, "encoder", others))
     if model.arguments and (backbone is None or (backbone.imported and backbone.imported.library != "timm")):
-        problem = f"only the models that timm builds take arguments, and {model.encoder} is not built by timm"
+        problem = f"only timm models take arguments, and {model.encoder} is not built by timm"
         raise InapplicableKeyError(f"model.arguments.{next(iter(model.arguments))}", problem)
     if backbone is None:
         return
     width = backbone.imported.width if backbone.imported else 1
     for name, usual in {"width": width, **BACKBONE_INITIALISATION}.items():
         if getattr(model, name) != usual:
-            problem = f"applies only to our ResNets with random weights; set it to {usual}"
+            problem = f"applies only to built-in ResNets with random weights; set it to {usual}"
             raise InapplicableKeyError(f"model.{name}", problem)
 
 
 def _check_further_views(spec: PretrainSpec) -> None:
     transform = spec.data.views.transform
     if transform and sum(transform.crop_counts) > 2 and not spec.objective.is_custom_class:
-        problem = f"CROP_COUNTS declares {sum(transform.crop_counts)} views, but this loss takes no further views"
+        problem = f"CROP_COUNTS declares {sum(transform.crop_counts)} views, but this loss does not support multi-crop"
         raise StructureError("data.views", f"{problem}; use a method that is a class, such as dino")
     for name, views in spec.data.views.further.items():
         if views.count and not spec.objective.is_custom_class:
-            problem = "this loss takes no further views; use a method that is a class, or other views"
+            problem = "this loss does not support multi-crop; use a method that is a class, or other views"
             raise StructureError(f"data.views.further.{name}", problem)
 
 
@@ -108,7 +108,7 @@ def _check_heads(spec: PretrainSpec) -> None:
 def _check_supervised(spec: PretrainSpec) -> None:
     for name, value in vars(spec.data.views.second).items():
         if value != getattr(spec.data.views.first, name):
-            problem = f"must be like data.views.first.{name}: supervised training uses one view"
+            problem = f"must equal data.views.first.{name}: supervised training uses one view"
             raise InapplicableKeyError(f"data.views.second.{name}", problem)
     if dataset_facts(spec.data.dataset).record != "class":
         raise StructureError("data.dataset", f"{spec.data.dataset} has no class labels for supervised training")
@@ -142,7 +142,7 @@ def _check_optimizer(optimizer: OptimizerSpec) -> None:
 
 def _check_schedule(schedule: ScheduleSpec) -> None:
     if schedule.batch_size % schedule.bn_batch_size:
-        problem = f"{schedule.bn_batch_size} does not divide the update batch of {schedule.batch_size}"
+        problem = f"{schedule.bn_batch_size} does not divide the batch size {schedule.batch_size}"
         remedy = f"set it together with schedule.batch_size, for example to {schedule.batch_size}"
         raise StructureError("schedule.bn_batch_size", f"{problem}; {remedy}", "schedule.batch_size")
     if schedule.warmup_epochs > schedule.epochs:

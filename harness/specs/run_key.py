@@ -3,7 +3,7 @@
 `Spec.canonical` resets every setting that has no effect, so that two specs have the same key if they describe the same
 run in different ways. If a setting is added after runs have been recorded, it declares a neutral value, by
 `metadata={"neutral": value}`. The JSON leaves out every setting that has its neutral value, so that a new setting does
-not change the keys of existing runs. For the same reason, a renamed setting is hashed under its first name.
+not change the keys of existing runs. For the same reason, a renamed setting is hashed under its original name.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def _list_fields(cls: type, first_names: bool) -> list[tuple[str, str, Any]]:
 
 
 def is_within(key: str, section: str) -> bool:
-    """Return whether a dotted key is that of a section, or of a setting or a list's item inside it."""
+    """Return whether a dotted key is the given section, or a setting or list item inside it."""
     return key == section or key.startswith((f"{section}.", f"{section}["))
 
 

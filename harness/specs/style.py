@@ -1,4 +1,4 @@
-"""Define whose definitions of the augmentations a run follows, and how it resizes images."""
+"""Define which implementation of the augmentations a run uses, and how it resizes images."""
 
 from __future__ import annotations
 
@@ -21,4 +21,4 @@ class ViewStyle:
         return self.augmentation_style == "torchvision"
 
 
-PAPER_STYLE = ViewStyle()  # as in DeepMind's released code of BYOL
+PAPER_STYLE = ViewStyle()  # as in DeepMind's reference implementation of BYOL

@@ -1,4 +1,4 @@
-"""Read what the Python file of a custom transform declares, without executing it; docs/augmentations.md explains it."""
+"""Read the declarations in a custom transform's Python file without running it. See docs/augmentations.md."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from harness.specs.code_file import (
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.views import TransformSource
 
-TRANSFORM_COPY_NAME = "transform.py"  # the copy of the file in the folder of each run, which is executed
-TRANSFORM_DESCRIPTION_SUFFIX = ".transform"  # not that of a method, because one file can define both
+TRANSFORM_COPY_NAME = "transform.py"  # each run imports this copy of the file from its folder
+TRANSFORM_DESCRIPTION_SUFFIX = ".transform"  # differs from a method's suffix, because one file can define both
 BUILDER_NAME = "build_transform"
 _CONSTANTS = ("MEAN", "STD", "CROP_SIZES", "CROP_COUNTS")
 
@@ -58,8 +58,8 @@ def _find_constants(tree: ast.Module) -> dict[str, ast.expr]:
         name = _find_bound_name(node)
         if name not in _CONSTANTS:
             continue
-        if node not in assigned or name in constants:  # the executed file would use another value than we read
-            problem = f"{name} must be assigned once, at the top level of the file, because it is read, not executed"
+        if node not in assigned or name in constants:  # the value at run time could differ from the parsed value
+            problem = f"{name} must be assigned once, at the top level of the file, which is parsed without running it"
             raise CodeFileError(node, problem)
         constants[name] = assigned[node]
     return constants
@@ -100,7 +100,7 @@ def _read_crops(constants: dict[str, ast.expr]) -> tuple[tuple[int, int], ...]:
         problem = "CROP_SIZES and CROP_COUNTS need a number for each kind of crop, such as (224, 96) and (2, 6)"
         raise CodeFileError(last, problem)
     if counts[0] < 2:
-        raise CodeFileError(last, "CROP_COUNTS must begin with 2 or more, because the first two views have one size")
+        raise CodeFileError(last, "CROP_COUNTS must begin with 2 or more: the first two views have the same size")
     return tuple(zip(sizes, counts, strict=True))
 
 

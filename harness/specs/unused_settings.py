@@ -1,8 +1,8 @@
-"""Find the settings that the code of a custom method cannot use, without executing that code.
+"""Find the settings that a custom method never uses, by static analysis of its code.
 
 A method class builds its own heads and target network, so the settings of these parts apply only if the class reads
 them. This module reports a setting only if the file contains no way to read it. Before training,
-study/unused_settings.py executes the class and finds the remaining cases.
+study/unused_settings.py runs the class and finds the remaining cases.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _Definition = ast.FunctionDef | ast.ClassDef
 
 
 def list_unused_settings(tree: ast.Module, definition: _Definition, parameters: Iterable[str]) -> tuple[str, ...]:
-    """Return the settings that a method certainly ignores; `parameters` are the names of its own settings."""
+    """Return the settings that a method provably ignores; `parameters` are the names of its own settings."""
     names = _list_names(tree)
     if names & _INDIRECT_ACCESS:
         return ()
@@ -46,7 +46,7 @@ def list_unused_settings(tree: ast.Module, definition: _Definition, parameters: 
 
 
 def list_descriptive_settings(tree: ast.Module) -> tuple[str, ...]:
-    """Return the settings with which the recipe of a class may describe code that does not read them."""
+    """Return the settings that a class's recipe may declare as a description, even if the code never reads them."""
     widths = ("model.projector", "model.predictor")  # the plan estimates the memory from them
     return widths if "cosine_tau" in _list_names(tree) else (*widths, "objective.tau_schedule")
 

@@ -19,17 +19,16 @@ class ViewSpec:
     """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
 
     Attributes:
-        operations: the number of operations of RandAugment that are applied to the crop, before all other
-            augmentations.
+        operations: the number of RandAugment operations, which are applied to the crop before all other augmentations.
         magnitude: the strength of RandAugment's operations, from 0 to 30; three times the magnitude in Google's code.
-        crop_scale: the range of the fraction of an image's area that a random crop covers.
-        flip_prob: the probability that a training image is flipped from left to right.
-        color_jitter_prob: the probability that brightness, contrast, saturation and hue are changed.
-        brightness, contrast, saturation, hue: the largest change of this property by the colour jitter.
+        crop_scale: the range of the random crop's area, as a fraction of the image.
+        flip_prob: the probability of a horizontal flip.
+        color_jitter_prob: the probability of colour jitter (brightness, contrast, saturation and hue).
+        brightness, contrast, saturation, hue: the maximum strength of this component of the colour jitter.
         grayscale_prob: the probability that the image is converted to grey.
         blur_prob: the probability of a Gaussian blur.
         blur_sigma: the range of the blur's standard deviation.
-        solarize_prob: the probability that the bright values of the image are inverted.
+        solarize_prob: the probability of solarisation, which inverts bright pixel values.
 
     """
 
@@ -78,9 +77,9 @@ class FurtherViews(ViewSpec):
     """Several views of each image that have the same size and augmentations, such as the local crops of DINO.
 
     Attributes:
-        count: the number of these views; each has its own random numbers.
+        count: the number of these views, which are sampled independently.
         size: their height and width, as a fraction of `data.image_size`.
-        multiple_of: the number of pixels to whose nearest multiple the size is rounded, such as a ViT's patch size.
+        multiple_of: the size in pixels is rounded to the nearest multiple of this value, such as a ViT's patch size.
 
     """
 
@@ -139,7 +138,8 @@ class ViewPair:
     """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'.
 
     Attributes:
-        further: more views for a custom method, by name; they follow the second view in the order of their names.
+        further: additional views for a custom method (multi-crop), by name. They follow the second view, sorted by
+            name.
         transform: the custom transform that makes all views instead, if `data.views` names a Python file.
 
     """

@@ -1,4 +1,4 @@
-"""Type wrong values for every numeric setting of every spec, so that a new setting without bounds fails here."""
+"""Try invalid values for every numeric setting of every spec, so that a new setting without bounds fails here."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ MAY_BE_0 |= {"residual_scale", "logit_penalty", "cross_validate_below", "count"}
 
 
 def list_numeric_settings(hint: Any, key: str) -> Iterator[tuple[str, int]]:
-    """Yield the name of each numeric setting, and how many numbers it takes at least; 0 if it is no list."""
+    """Yield the name of each numeric setting and its minimum list length, or 0 for a scalar."""
     parts = [part for part in get_args(hint) if part is not NoneType]
     if hint in (int, float):
         yield key, 0

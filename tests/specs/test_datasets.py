@@ -52,7 +52,7 @@ def test_a_custom_dataset_keeps_its_facts_when_its_folder_is_gone(prepared: Path
     assert dataset_facts("mine") == dataset_facts("mine", prepared) == facts
 
 
-def test_a_name_means_what_is_assumed_or_else_prepared_or_else_remembered(prepared: Path) -> None:
+def test_lookup_order_is_assumed_then_prepared_then_remembered(prepared: Path) -> None:
     theirs = replace(dataset_facts("digits"), split_id="content-theirs")
     remember_datasets({"mine": theirs, "digits": theirs})
     assert (dataset_facts("mine").is_custom, dataset_facts("digits").is_custom) == (True, False)
@@ -73,6 +73,6 @@ def test_a_digest_covers_the_facts_of_its_own_dataset_only(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-def test_a_name_leads_to_no_other_folder_or_module(prepared: Path) -> None:
+def test_a_dataset_name_cannot_escape_its_folder_or_package(prepared: Path) -> None:
     for name in ("../data/mine", "__init__", "food101.json", ""):
         assert find_dataset(name, prepared) is None, name

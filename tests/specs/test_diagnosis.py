@@ -1,4 +1,4 @@
-"""Check what the reports of a pretraining say about it."""
+"""Test the diagnosis of a pretraining run from its reported metrics."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from tests.support.messages import mentions
 
 HEALTHY = {"pretrain.loss": 1.0, "pretrain.spread": 0.8, "pretrain.effective_rank": 20.0}
 POINT, LINE = HEALTHY | {"pretrain.spread": 0.01}, HEALTHY | {"pretrain.effective_rank": 1.1}
-MOCO = [HEALTHY | {"pretrain.spread": spread} for spread in (0.103, 0.087, 0.094, 0.117, 0.143, 0.193)]  # at laptop
+MOCO = [
+    HEALTHY | {"pretrain.spread": spread} for spread in (0.103, 0.087, 0.094, 0.117, 0.143, 0.193)
+]  # with the laptop profile
 
 
 @pytest.mark.parametrize(
@@ -61,7 +63,7 @@ def vary(metric: str, *values: float) -> list[dict[str, float]]:
         ([HEALTHY, *[POINT] * 5], "collapsed", None),
     ],
 )
-def test_learning_is_qualified_by_what_speaks_against_it(
+def test_the_learning_verdict_lists_warning_signs(
     reports: list[dict[str, float]], state: str, warning: list[str] | None
 ) -> None:
     """Check the warnings, with the numbers of a continued encoder that got worse and of a DINO that was collapsing.

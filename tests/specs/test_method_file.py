@@ -1,4 +1,4 @@
-"""Test what follows from the file of a method, and how its recipe meets the profile and a user's own values."""
+"""Test the settings read from a method's file, and how its recipe interacts with profiles and overrides."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(a, b, weight
 
 
 def read(tmp_path: Path, text: str) -> dict[str, object]:
-    """Return the settings that follow from a file with this text."""
+    """Return the settings of a method file with this text."""
     path = tmp_path / "mine.py"
     path.write_text(text)
     with chdir(tmp_path):
@@ -39,7 +39,7 @@ def read(tmp_path: Path, text: str) -> dict[str, object]:
 
 
 def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
-    """Check which settings follow from a file that would end this process if it were executed."""
+    """Check the settings read from a file that would end this process if it were run."""
     text = (
         f"import os\nimport torch.nn.functional as F\n{HEAD}os._exit(1)\n"
         "@method(target='ema', predictor=True)\n"
@@ -112,13 +112,13 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def pretrainings(method: str, profile: str, *options: str) -> list[PretrainSpec]:
-    """Return the pretrainings of a sweep with an example."""
+    """Return the pretraining specs of a sweep with an example method."""
     path = str(EXAMPLE_METHODS[method])
     declare(["sweep", "byol_r50_300ep", "--method", path, "--name", profile, "--profile", profile, *options])
     return [one.pretraining for one in expand_table(profile, profile).replicates if one.pretraining]
 
 
-def test_the_recipe_is_the_papers_at_full_scale() -> None:
+def test_the_recipe_matches_the_paper_at_full_scale() -> None:
     """Compare MoCo's run with the settings that its paper gives."""
     (spec,) = pretrainings("moco", "imagenet")
     optimizer, view = spec.optimizer, spec.data.views.second
@@ -134,13 +134,13 @@ def test_the_recipe_is_the_papers_at_full_scale() -> None:
 
 @pytest.mark.parametrize(("profile", "large", "small", "flip"), [("imagenet", 224, 96, 0.5), ("laptop", 16, 8, 0.0)])
 def test_further_views_follow_the_profile(profile: str, large: int, small: int, flip: float) -> None:
-    """Check DINO's crops at both scales, and that a person can change their number."""
+    """Check DINO's crops at both scales, and that the user can change their number."""
     (spec,) = pretrainings("dino", profile, "--set", "data.views.further.local.count=3")
     assert [(size, view.flip_prob) for view, size in spec.sized_views()] == 2 * [(large, flip)] + 3 * [(small, flip)]
 
 
 @pytest.mark.slow
-def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay_of_lars() -> None:
+def test_a_profile_scales_batch_size_and_heads_but_not_weight_decay_without_lars() -> None:
     (spec,) = pretrainings("moco", "laptop")
     assert spec.optimizer.weight_decay == 1e-4
     assert (spec.global_batch_size, spec.bn_batch_size, spec.model.projector) == (128, 128, (128, 128))
@@ -148,14 +148,14 @@ def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay
     assert pretrainings("moco", "gpu-day")[0].global_batch_size == 256  # BYOL has 512
 
 
-def test_a_profile_converts_the_rate_of_lars_and_unknown_widths() -> None:
-    """Check that the rate keeps its ratio to BYOL's, and that 8192 is converted like 4096."""
+def test_a_profile_scales_the_lars_learning_rate_and_unknown_widths() -> None:
+    """Check that the learning rate keeps its ratio to BYOL's, and that 8192 is scaled like 4096."""
     (spec,) = pretrainings("barlow_twins", "laptop")
     assert spec.optimizer.base_lr == pytest.approx(0.2 / 0.3)
     assert spec.model.projector == (256, 256, 256)
 
 
-def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
+def test_overrides_beat_a_method_recipe_which_does_not_affect_other_rows() -> None:
     """Check `--set` and `--grid` against the recipe, and that the row beside the method keeps its own recipe."""
     options = ["--set", "data.views=crop_only", "--set", "optimizer.base_lr=0.5", "--method", "byol"]
     short, long, byol = pretrainings("moco", "laptop", *options, "--grid", "objective.settings.queue=8,16")
@@ -170,7 +170,7 @@ def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
 
 @pytest.mark.slow
 def test_the_untrained_row_follows_the_recipe() -> None:
-    """Check that it has the method's encoder, and that BYOL's predictor does not forbid another projector."""
+    """Check that the untrained row has the method's encoder, and that BYOL's predictor allows another projector."""
     source = EXAMPLE_METHODS["dino"].read_text().replace("recipe={", 'recipe={"model.width": 2,')
     Path("wide.py").write_text(source)
     declare(["sweep", "byol_r50_300ep", "--method", "wide.py", "--set", "model.projector=8,8", "--name", "wide"])
@@ -179,7 +179,7 @@ def test_the_untrained_row_follows_the_recipe() -> None:
 
 
 def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:
-    """Return the evaluations of an example, of BYOL beside it and, at a small profile, of the untrained encoder."""
+    """Return the evaluations of an example method, of BYOL and, with a small profile, of the untrained encoder."""
     study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **modifiers)
     return [one.evaluation_config for one in study.selection.expansions[0].replicates]
 
@@ -194,7 +194,7 @@ def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:
     ],
 )
 def test_an_example_has_the_probe_of_its_release(name: str, rate: float, released: tuple[object, ...]) -> None:
-    """Check the released settings, that it has no more candidates than BYOL, and that BYOL keeps its probe."""
+    """Check the released probe settings, that the probe has no more candidates than BYOL's, and that BYOL's stays."""
     own, byol = probes(name, "imagenet")
     assert (own.optimizer, own.weight_decay, own.epochs, own.batch_size) == released
     assert rate in sorted(own.learning_rates)[1:-1]
@@ -202,7 +202,7 @@ def test_an_example_has_the_probe_of_its_release(name: str, rate: float, release
     assert byol == expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation_config
 
 
-def test_a_profile_shortens_a_probe_but_keeps_its_rates() -> None:
+def test_a_profile_shortens_a_probe_but_keeps_its_learning_rates() -> None:
     own, byol, untrained = probes("simsiam", "laptop")
     assert (own.optimizer, own.epochs, own.batch_size) == ("lars", byol.epochs, byol.batch_size)
     assert own.learning_rates == (*byol.learning_rates, 0.05)
@@ -211,7 +211,7 @@ def test_a_profile_shortens_a_probe_but_keeps_its_rates() -> None:
     assert (30 in own.learning_rates, own.batch_size, byol.learning_rates) == (True, 256, (0.2,))
 
 
-def test_a_persons_evaluation_wins_over_the_probe() -> None:
+def test_user_evaluation_settings_override_the_method_probe() -> None:
     own, _ = probes("moco", "imagenet", set={"evaluate.epochs": 3})
     assert (own.epochs, own.batch_size) == (3, 256)
     Path("same.yaml").write_text("extends: linear_imagenet\n")
@@ -253,7 +253,7 @@ def test_a_class_keeps_a_decay_rate_of_one() -> None:
 
 
 def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that the short form with multi-crop gives one sentence before anything trains."""
+    """Check that a loss function with multi-crop is rejected before training."""
     options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino"]
     assert main(["plan", "byol_r50_300ep", *options]) == 2
     assert mentions(capsys.readouterr().err, "data.views.further.local")
@@ -261,7 +261,7 @@ def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(EXAMPLE_METHODS, "dino"))
-def test_every_profile_can_convert_the_examples(name: str) -> None:
+def test_every_profile_can_scale_the_examples(name: str) -> None:
     """Check that no profile lacks a rule for a value in the recipe of an example."""
     for profile in experiment_file_names("profiles"):
         assert pretrainings(name, profile)[0].objective.name == "own"
@@ -281,7 +281,7 @@ def test_every_profile_can_convert_the_examples(name: str) -> None:
 def test_a_mistake_names_the_methods_file(
     key: str, value: object, name: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that a wrong recipe gives one line with its place."""
+    """Check that an invalid recipe gives a one-line error with its location."""
     recipe = {key: value}
     definition = "class Mine(Method):\n    def __init__(self, spec, encoder): ...\n"
     Path("mine.py").write_text(f"from harness.methods import Method, method\n@method(recipe={recipe})\n{definition}")

@@ -37,7 +37,7 @@ def test_a_score_means_the_same_in_all_kinds_of_evaluation() -> None:
             assert declared.setdefault(metric.name, metric) == metric
 
 
-def test_an_evaluation_of_any_name_has_the_metrics_of_its_kind_but_a_loss_is_no_score() -> None:
+def test_evaluations_have_the_metrics_of_their_kind_but_no_loss() -> None:
     assert get_metric("my_probe.valid.top5").guesses == 5
     assert get_metric("linear_raft.valid.top1").digits == 2
     assert find_metric("linear.loss") is None
