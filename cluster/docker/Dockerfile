@@ -1,7 +1,7 @@
-# The harness for CPUs and GPUs. The base image has no CUDA, because torch brings its libraries and the node the driver.
+# Image for CPUs and GPUs. The base image needs no CUDA: torch ships the libraries, and the node provides the driver.
 #   docker build -f cluster/docker/Dockerfile --build-arg HARNESS_COMMIT=$(git rev-parse HEAD) --tag registry.example/byol-harness .
 # Python is Debian's own 3.11, which gets security updates with the base image. To use other package indexes, pass their
-# settings as secrets of the build (`--secret id=pip,src=pip.conf --secret id=uv,src=uv.toml`), which no layer contains.
+# settings as build secrets (`--secret id=pip,src=pip.conf --secret id=uv,src=uv.toml`), which are not stored in any layer.
 ARG DEBIAN=debian:bookworm-slim
 
 FROM ${DEBIAN} AS python
@@ -54,7 +54,7 @@ RUN mkdir --parents tables/built /harness /data \
  && chown harness:harness tables/built /harness /data \
  && touch .venv/ready .venv/ffcv
 
-# ---- the image. Triton compiles a little C for each GPU kernel, NCCL needs ibverbs for RDMA, and KubeRay's probes wget.
+# ---- the final image. Triton needs a C compiler, NCCL needs ibverbs for RDMA, and KubeRay's probes need wget.
 FROM python
 # hadolint ignore=DL3008
 RUN apt-get update \
@@ -65,9 +65,9 @@ RUN apt-get update \
 COPY --from=build /opt/harness /opt/harness
 COPY --from=build --chown=harness:harness /harness /harness
 COPY --from=build --chown=harness:harness /data /data
-# The commit of the checkout, which every record contains; the image has no .git folder.
+# The git commit to store in each run's record; the image has no .git folder.
 ARG HARNESS_COMMIT=unknown
-# GKE mounts NVIDIA's driver at /usr/local/nvidia, and leaves it to the image to look there.
+# GKE mounts the NVIDIA driver at /usr/local/nvidia, and expects the image to add it to the search paths.
 ENV PATH=/opt/harness/.venv/bin:${PATH}:/usr/local/nvidia/bin \
     LD_LIBRARY_PATH=/usr/local/nvidia/lib64 \
     PYTHONSAFEPATH=1 \

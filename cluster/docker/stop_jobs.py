@@ -1,8 +1,7 @@
 """Stop all jobs of a Ray cluster and wait until they have ended.
 
-The argument of this script is the address of the cluster's dashboard. Before the pod of the cluster's head node stops,
-it runs this script, so that sweeps can save the progress of their runs. If the job of a sweep is stopped a second time,
-the sweep ends immediately.
+The only argument is the address of the Ray dashboard. The head pod runs this script before it stops, so that sweeps
+can checkpoint their runs. Stopping a job a second time ends its sweep immediately.
 """
 
 import sys

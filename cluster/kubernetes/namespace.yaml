@@ -1,4 +1,4 @@
-# What rayjob.yaml needs; apply this file once. Replace `shared` by a storage class to which many nodes can write at once,
+# Prerequisites of rayjob.yaml; apply this file once. Replace `shared` with a ReadWriteMany storage class
 # with POSIX semantics (atomic rename, O_EXCL).
 apiVersion: v1
 kind: Namespace
@@ -7,13 +7,13 @@ metadata:
   labels: {pod-security.kubernetes.io/enforce: restricted}
 ---
 apiVersion: v1
-kind: ConfigMap # the variables of Ray's pods
+kind: ConfigMap # environment variables of the Ray pods
 metadata: {name: site, namespace: byol}
 data:
   HARNESS_SCRATCH: /scratch
-  HARNESS_DEVICES: "8" # the GPUs of a pretraining
+  HARNESS_DEVICES: "8" # GPUs per pretraining run
   RAY_USAGE_STATS_ENABLED: "0"
-  RAY_JOB_STOP_WAIT_TIME_S: "45" # for a stopped job to save every run; Ray's default is 3 seconds
+  RAY_JOB_STOP_WAIT_TIME_S: "45" # time for a stopped job to checkpoint its runs; Ray's default is 3 seconds
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim # runs, results and MLflow's database; `harness plan` predicts the size
@@ -24,7 +24,7 @@ spec:
   resources: {requests: {storage: 1Ti}}
 ---
 apiVersion: v1
-kind: PersistentVolumeClaim # ImageNet's files in raw/imagenet, and what `harness prepare` makes of them
+kind: PersistentVolumeClaim # the ImageNet files in raw/imagenet, and the output of `harness prepare`
 metadata: {name: data, namespace: byol}
 spec:
   storageClassName: shared

@@ -1,11 +1,11 @@
-# One table, on a Ray cluster that KubeRay removes at the end. Apply namespace.yaml first, and fill in the command
+# Runs one table on a Ray cluster that KubeRay removes at the end. Apply namespace.yaml first, and fill in the command
 # (entrypoint), the image and the number of nodes (replicas). If the cluster dies, a new one resumes from the checkpoints.
-# Name the image by its digest (NAME@sha256:...), or a retry may pull other code and apply --redo-changed to finished runs.
+# Pin the image by digest (NAME@sha256:...), or a retry may pull different code and apply --redo-changed to finished runs.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata: {name: table5b, namespace: byol}
 spec:
-  # Without the quotes, KubeRay would execute the second command in the submitter's pod. Prepared data is left as it is.
+  # Without the quotes, KubeRay would run the second command in the submitter's pod. Prepared data is left as it is.
   entrypoint: bash -c "harness prepare imagenet --source /data/raw/imagenet && exec harness run table5b --profile imagenet"
   backoffLimit: 5
   shutdownAfterJobFinishes: true
@@ -36,7 +36,7 @@ spec:
   rayClusterSpec:
     headGroupSpec:
       rayStartParams:
-        num-cpus: "0" # the head executes the command, but no runs
+        num-cpus: "0" # the head runs the driver only, and does no training
         num-gpus: "0"
         dashboard-host: 0.0.0.0
         object-store-memory: "200000000" # small, because runs exchange data through files
@@ -51,7 +51,7 @@ spec:
               image: *image
               env: *no_gpus
               envFrom: [{configMapRef: {name: site}}]
-              lifecycle: # before the pod stops, let the command save its runs and end
+              lifecycle: # before the pod stops, let the command checkpoint its runs and exit
                 preStop: {exec: {command: [python, /opt/harness/cluster/docker/stop_jobs.py, "http://127.0.0.1:8265"]}}
               resources:
                 limits: {cpu: "16", memory: 32Gi} # to prepare the data
@@ -67,7 +67,7 @@ spec:
             - {name: shm, emptyDir: {medium: Memory, sizeLimit: 1Gi}}
     workerGroupSpecs:
       - groupName: gpu
-        replicas: 4 # a fixed number, because the harness only starts runs for which there is room
+        replicas: 4 # no autoscaling, because the harness only starts runs that fit on the existing nodes
         minReplicas: 4
         maxReplicas: 4
         rayStartParams: {object-store-memory: "200000000"}
@@ -95,5 +95,5 @@ spec:
             volumes:
               - {name: home, persistentVolumeClaim: {claimName: home}}
               - {name: data, persistentVolumeClaim: {claimName: data}}
-              - {name: scratch, emptyDir: {sizeLimit: 500Gi}} # on the node's own disk
+              - {name: scratch, emptyDir: {sizeLimit: 500Gi}} # on the node's local disk
               - {name: shm, emptyDir: {medium: Memory, sizeLimit: 32Gi}} # for NCCL between the GPUs of a node

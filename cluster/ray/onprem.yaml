@@ -7,7 +7,7 @@ provider:
   head_ip: head.cluster.example
   worker_ips: [gpu1.cluster.example, gpu2.cluster.example]  # all are started at once
 auth:
-  ssh_user: byol  # a user for this purpose only: `ray down` ends every Ray of this user on the head
+  ssh_user: byol  # use a dedicated user: `ray down` stops all of this user's Ray processes on the head
   ssh_private_key: ~/.ssh/id_ed25519
 
 setup_commands:
@@ -20,9 +20,9 @@ head_setup_commands:
 
 # Unlike Ray's default commands, the commands below do not begin with `ray stop`. If Ray is already running, use
 # `ray up --no-restart`.
-# The head manages the cluster and executes the driver; it has no resources for training.
+# The head manages the cluster and runs the driver; it has no resources for training.
 head_start_ray_commands:
-  # Ray lets every user write to its folder, so that folder is put into one that only this user can enter.
+  # Ray makes its temporary folder world-writable, so put it inside a private folder.
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
   # Version 2 of Ray's autoscaler counts the head as one of the workers, and would leave one machine unused.
   - >-

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Execute any command on a Ray cluster of this job's nodes. `--submit` calls this script, and so can you:
+# Run any command on a Ray cluster made of this job's nodes. `--submit` uses this script; you can also submit it directly:
 #   sbatch --nodes=2 --gpus-per-node=8 --cpus-per-gpu=12 cluster/slurm/job.sbatch make table5b PROFILE=imagenet
-# It asks for no resources itself, because SLURM refuses two ways to ask for the same, such as --mem and --mem-per-gpu.
+# The script requests no resources itself, because SLURM rejects conflicting options such as --mem and --mem-per-gpu.
 #SBATCH --job-name=byol
 #SBATCH --signal=B:TERM@120
 #SBATCH --requeue
@@ -14,20 +14,20 @@ fail() { say "$*" && exit 2; }
 is_alive() { kill -0 "$1" 2>/dev/null; }
 answers() { (: <>"/dev/tcp/$1/$2") 2>/dev/null; }
 
-# Print the address at which other nodes reach this one, and a free port. Jobs that share a node begin at different ports.
+# Print this node's address and a free port. The search starts at a port derived from the job id, because jobs may share a node.
 find_address() {
   local name address port=$((20000 + SLURM_JOB_ID % 10000))
   name=$(sinfo --noheader --nodes="$SLURMD_NODENAME" --format=%o | sed -n 1p)
   address=$(getent ahostsv4 "$name" | awk 'NR == 1 {print $1}')
   case $address in
-    '' | 127.0.1.*) address=$(hostname -I | awk '{print $1}') ;; # Debian gives a host's own name such an address
+    '' | 127.0.1.*) address=$(hostname -I | awk '{print $1}') ;; # Debian maps the local host name to such a loopback address
   esac
   [ -n "$address" ] || return 1
   while answers "$address" "$port"; do port=$((port + 1)); done
   echo "$address:$port"
 }
 
-# Run Ray on one node until SIGUSR1 or SIGTERM, which ends this Ray and no other. Arguments: the head's name, and the launcher.
+# Run Ray on one node until SIGUSR1 or SIGTERM, leaving other Ray instances alone. Arguments: the head's name, and the launcher.
 # shellcheck disable=SC2317,SC2329  # srun calls it
 run_ray() {
   local head=$1 host=${RAY_ADDRESS%:*} port=${RAY_ADDRESS##*:} stopping='' role=(--address="$RAY_ADDRESS")
@@ -48,15 +48,15 @@ run_ray() {
   if [ -n "$stopping" ]; then
     kill -TERM $! 2>/dev/null
     for _ in {1..20}; do is_alive $! && sleep 0.5; done
-    disown $! 2>/dev/null && kill -KILL $! 2>/dev/null # without its head, Ray outlasts the 30 s that SLURM allows
+    disown $! 2>/dev/null && kill -KILL $! 2>/dev/null # without its head, Ray takes longer to exit than the 30 s that SLURM allows
     return 0
   fi
-  say "Ray has ended on $SLURMD_NODENAME; its last lines:"
+  say "Ray exited on $SLURMD_NODENAME; the end of its log:"
   tail -n 20 "$folder/log"
 }
 
-# Print the GPUs that a job with --gpus=[TYPE:]N has got on a node, in the same form. Unless a step asks for exactly
-# these, SLURM 22.05 refuses it, or gives it fewer.
+# For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format. Unless a job step requests
+# exactly these GPUs, SLURM 22.05 rejects the step or gives it fewer.
 gpus_on() {
   scontrol --details show job "$SLURM_JOB_ID" | sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' |
     while read -r nodes count; do
@@ -64,39 +64,39 @@ gpus_on() {
     done
 }
 
-# Execute a command, and send it SIGTERM if the job must stop or Ray has ended; only it can tell runs to save their progress.
+# Run a command, and send it SIGTERM if the job must stop or Ray has exited. Only the command can tell its runs to checkpoint.
 supervise() {
   "${launcher[@]}" "$@" &
   while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do sleep 0.5; done
   kill -TERM $! 2>/dev/null
   while is_alive $! && is_alive "$head_step"; do sleep 0.5; done
-  { # without Ray, nothing is left to save; bash would report this kill as if it were a fault
+  { # without Ray, nothing can be saved; hide bash's report of the kill, which looks like an error
     kill -KILL $!
     wait $!
   } 2>/dev/null
 }
 
 read -ra launcher <<<"env ${HARNESS_LAUNCHER:-}"
-# The image names folders inside itself, which would take precedence over the job's variables and its site file.
+# Override the folders that a container image sets, which would take precedence over the job's variables and its site file.
 launcher+=(/usr/bin/env HARNESS_ROOT="${HARNESS_ROOT:-}" HARNESS_HOME="${HARNESS_HOME:-}" HARNESS_DATA="${HARNESS_DATA:-}")
 command -v harness >/dev/null || PATH=$PWD/.venv/bin:$PATH
-[ $# -gt 0 ] || fail "name a command after the script, such as: make table5b PROFILE=imagenet"
+[ $# -gt 0 ] || fail "no command given; add one after the script name, for example: make table5b PROFILE=imagenet"
 if [ -z "${HARNESS_LAUNCHER:-}" ]; then
   command -v harness >/dev/null || fail "$PWD has no .venv; submit from the checkout, or activate the harness's environment"
-  command -v "$1" >/dev/null || fail "$1 is no program; give the whole command, such as: make table5b PROFILE=imagenet"
+  command -v "$1" >/dev/null || fail "$1: command not found; give the full command, for example: make table5b PROFILE=imagenet"
 fi
 say "job $SLURM_JOB_ID on $SLURM_JOB_NODELIST${SLURM_RESTART_COUNT:+, restart $SLURM_RESTART_COUNT}"
 ulimit -Sn "$(ulimit -Hn)" # Ray needs a connection for each process; srun passes the limit on
 RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
-# Without a token, anyone who can reach Ray could execute code as this user. No file holds it, so none can be left behind.
+# Without a token, anyone who can reach Ray could execute code as this user. The token is never written to a file.
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
 folder=$(mktemp -d "/tmp/job-$SLURM_JOB_ID-XXXX")
 export RAY_ADDRESS RAY_AUTH_TOKEN RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 HARNESS_REQUEUE_FILE=$folder/requeue
 export RAY_prestart_worker_first_driver=0 # Ray would start an idle Python for each core of the first node
-export PYTHONSAFEPATH=1 # no Python of this job, Ray's daemons included, imports modules from the working folder
+export PYTHONSAFEPATH=1 # no Python process in this job, including Ray's daemons, imports modules from the working directory
 trap 'rm -rf "$folder"' EXIT
 trap ': >"$HARNESS_REQUEUE_FILE"' TERM
-set +e # at a preemption or `scancel`, SIGTERM also ends whichever small program this script is waiting for
+set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
   srun --nodelist="$node" --nodes=1 --ntasks=1 --ntasks-per-node=1 --whole --overlap --cpu-bind=none --export=ALL --quiet \
@@ -117,16 +117,16 @@ done
 
 [ "$code" != 0 ] || exit 0
 if [ ! -e "$HARNESS_REQUEUE_FILE" ]; then
-  say "ended with $code"
-elif [ "$(squeue --noheader --jobs="$SLURM_JOB_ID" --format=%T)" != RUNNING ]; then # SLURM shows both as COMPLETING
-  say "cancelled or preempted; the same command continues from the last checkpoints"
-  code=143 # that of SIGTERM, even if the command had to be killed after Ray
+  say "failed with exit code $code"
+elif [ "$(squeue --noheader --jobs="$SLURM_JOB_ID" --format=%T)" != RUNNING ]; then # cancelled and preempted jobs are COMPLETING
+  say "cancelled or preempted; submit the same command to resume from the last checkpoints"
+  code=143 # the exit code for SIGTERM, even if the command had to be killed after Ray exited
 elif [ "${SLURM_RESTART_COUNT:-0}" -ge 5 ] && [ "$SECONDS" -lt 600 ]; then
-  say "not requeued again after only $SECONDS s; submit it with a longer --time, or --exclude the node that fails"
+  say "not requeued: the job keeps restarting, and ran for only $SECONDS s; submit it with a longer --time, or --exclude the faulty node"
 else
-  say "back into the queue"
+  say "requeueing the job"
   rm -rf "$folder"
   trap '' TERM # requeueing ends this job with SIGTERM
-  scontrol requeue "$SLURM_JOB_ID" || say "not requeued; submit the same command again, and it continues"
+  scontrol requeue "$SLURM_JOB_ID" || say "could not requeue the job; submit the same command to resume"
 fi
 exit "$code"

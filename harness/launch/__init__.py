@@ -1,17 +1,17 @@
-"""Plan the missing runs with their costs and GPUs, execute them with Ray Tune and Ray Train, and show the progress."""
+"""Plan the missing runs with their costs and GPUs, launch them with Ray Tune and Ray Train, and show the progress."""
 
 import os
 
 # Ray reads some of these variables when it is imported, so they are set before any module of this package imports it.
 RAY_ENVIRONMENT = {
-    # no usage reports, and no logs and tables beside those of the harness
+    # disable Ray's usage statistics, logs and status tables
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_AIR_NEW_OUTPUT": "0",
     "RAY_DEDUP_LOGS": "0",
     "RAY_TRAIN_METRICS_ENABLED": "0",
-    "RAY_TRAIN_ENABLE_PRINT_PATCH": "0",  # the log of a run would have each printed line twice
+    "RAY_TRAIN_ENABLE_PRINT_PATCH": "0",  # otherwise each printed line appears twice in the run's log
     "TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1",
-    # no processes that would never be used
+    # do not start processes that the harness never uses
     "RAY_prestart_worker_first_driver": "0",
     "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
     # Under `uv run`, Ray would copy the working directory and install its packages again for the workers.

@@ -1,4 +1,4 @@
-"""Connect to a Ray cluster or start a local Ray, and find out what its nodes have."""
+"""Connect to a Ray cluster or start Ray locally, and inspect the nodes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from harness.launch import RAY_ENVIRONMENT
 from harness.launch.gpus import Resources, describe_resources
 from harness.launch.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
 
-Node = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
+Node = Mapping[str, float]  # a node's resources, by Ray's resource names
 
 NODE_LABEL = "ray.io/node-id"
 CONNECT_TIMEOUT_S = 5.0
@@ -39,12 +39,12 @@ MAX_TEMP_DIR_BYTES = (103 if sys.platform == "darwin" else 107) - 81
 # of its own, whose fourth byte is the type of the frame.
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))
 HTTP2_SETTINGS_TYPE = b"\x04"
-# These packages affect results, or let the nodes communicate. Nodes without FFCV make the same views, so it may differ.
+# These packages affect results or communication between nodes. FFCV is not checked: views are the same without it.
 CHECKED_PACKAGES = ("torch", "torchvision", "numpy", "scipy", "scikit-learn", "safetensors", "ray")
 
 
 class NodeError(Exception):
-    """A failure on other nodes; its arguments are the reason in one line, and Ray's ids of these nodes."""
+    """A failure on other nodes. The arguments are a one-line reason and the Ray node ids."""
 
 
 @contextmanager
@@ -52,7 +52,7 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
     """Connect to Ray for a `with` block. Without an address, start a local Ray, and stop it afterwards."""
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
     with ExitStack() as stack:
-        # Ray puts the working folder on the module path of its workers, which would then execute a downloaded folder.
+        # Ray adds the working directory to its workers' sys.path, which could run code from a downloaded folder.
         folder = os.curdir if runs_from_working_folder() else sys.prefix
         with chdir(folder):
             if address is None or address == "local":
@@ -83,7 +83,7 @@ def _private_ray_folder() -> TemporaryDirectory[str]:
 
 
 def _start_local_ray(folder: str) -> None:
-    """Start a Ray in `folder`; try again if a busy machine needs more than the 30 s that Ray allows for its start."""
+    """Start Ray in `folder`, and retry if a busy machine exceeds Ray's start-up timeout of 30 s."""
     allows_clusters = ray_constants.ENABLE_RAY_CLUSTER  # False on macOS
     for _ in range(START_ATTEMPTS):
         # Ray has no public way to listen on 127.0.0.1 alone, except for a variable that it reads when it is imported.
@@ -105,7 +105,7 @@ def _start_local_ray(folder: str) -> None:
                 raise
         finally:
             ray_constants.ENABLE_RAY_CLUSTER = allows_clusters
-    problem = f"Ray did not start here in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
+    problem = f"Ray failed to start locally in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
     raise ConfigError(problem, "run the same command again")
 
 
@@ -127,7 +127,7 @@ def _join_cluster(address: str) -> None:
 
 
 def _check_reachable(address: str) -> None:
-    """Raise ConfigError if no Ray answers at the address; `ray.init` would wait a long time before it fails."""
+    """Raise ConfigError if Ray is not reachable at the address; `ray.init` would take a long time to fail."""
     setting = f"RAY_ADDRESS={mask_secrets(address)}"
     if address.startswith("ray://"):
         raise ConfigError(f"{setting}: ray:// addresses are not supported", "use host:6379")
@@ -141,12 +141,12 @@ def _check_reachable(address: str) -> None:
                 if connection.recv(4)[3:] != HTTP2_SETTINGS_TYPE:
                     raise OSError("another service answered")
     except OSError as error:
-        remedy = "start Ray there, or unset RAY_ADDRESS to use a local one"
-        raise ConfigError(f"{setting}: no Ray answers there ({error})", remedy) from None
+        remedy = "start Ray there, or unset RAY_ADDRESS to run on this machine"
+        raise ConfigError(f"{setting}: cannot connect to Ray ({error})", remedy) from None
 
 
 def list_nodes() -> dict[str, dict[str, float]]:
-    """Return the resources of each living node, by Ray's id of the node."""
+    """Return the resources of each live node, by Ray node id."""
     return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
 
 
@@ -156,7 +156,7 @@ def find_own_node() -> str:
 
 
 def name_hosts(nodes: Collection[str]) -> str:
-    """Return the host names of the nodes with these ids, living or dead."""
+    """Return the host names of the nodes with these ids, alive or dead."""
     return ", ".join(node["NodeManagerHostname"] for node in ray.nodes() if node["NodeID"] in nodes)
 
 
@@ -165,12 +165,12 @@ def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
 
 
 def avoid_nodes(nodes: Sequence[str]) -> dict[str, str]:
-    """Return the label selector with which Ray places nothing on the nodes with these ids."""
+    """Return a Ray label selector that excludes the nodes with these ids."""
     return {NODE_LABEL: f"!in({','.join(nodes)})"} if nodes else {}
 
 
 def node_resources() -> list[dict[str, float]]:
-    """Return the resources of each living node, with facts about its GPUs; raise ConfigError if they are unusable."""
+    """Return each live node's resources and GPU properties; raise ConfigError if its GPUs are unusable."""
     nodes = list_nodes()
     list_gpus = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
     answers = {}
@@ -180,7 +180,7 @@ def node_resources() -> list[dict[str, float]]:
     for node, answer in answers.items():
         try:
             nodes[node] |= extra_gpu_resources(ray.get(answer, timeout=NODE_TIMEOUT_S))
-        except RayError as error:  # a node that gives no answer is still used, because each run tries its GPU
+        except RayError as error:  # an unresponsive node is still used, because each run tests its GPU
             if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
                 raise error.cause from None
     return list(nodes.values())
@@ -198,7 +198,7 @@ def package_versions() -> dict[str, str]:
 
 
 def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None:
-    """Raise ConfigError if this node has other versions than the driver, or lacks one of the shared folders."""
+    """Raise ConfigError if this node's package versions differ from the driver's, or a shared folder is missing."""
     name = socket.gethostname()
     for package, installed in package_versions().items():
         if installed != versions[package]:
@@ -207,11 +207,11 @@ def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None
     for folder in folders:
         if not os.path.isdir(folder):
             remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
-            raise ConfigError(f"node {name} has no folder {folder}", remedy)
+            raise ConfigError(f"{folder} does not exist on node {name}", remedy)
 
 
 def check_all_nodes(folders: Sequence[str] = ()) -> None:
-    """Raise ConfigError if a node cannot execute the runs of this driver."""
+    """Raise ConfigError if any node is not set up for this driver's runs."""
     check = ray.remote(num_cpus=0)(check_this_node)
     answers = {}
     for node in ray.nodes():
@@ -224,18 +224,18 @@ def check_all_nodes(folders: Sequence[str] = ()) -> None:
             ray.get(answer, timeout=NODE_TIMEOUT_S)
         except GetTimeoutError:
             remedy = "remove this node from the cluster, or restart it"
-            raise ConfigError(f"node {name} did not answer within {NODE_TIMEOUT_S:g} s", remedy) from None
+            raise ConfigError(f"node {name} did not respond within {NODE_TIMEOUT_S:g} s", remedy) from None
         except RayError as error:
             if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
                 raise error.cause from None
-            if node["NodeID"] in list_nodes():  # a node that has died meanwhile is in nobody's way
+            if node["NodeID"] in list_nodes():  # ignore a node that has died in the meantime
                 reason = str(error).strip().splitlines()[-1]
                 problem = f"node {name} cannot run the harness ({reason})"
-                raise ConfigError(problem, "set it up like this machine") from None
+                raise ConfigError(problem, "install the same environment as on this machine") from None
 
 
 def count_places(nodes: Iterable[Node], resources: Resources) -> int:
-    """Return for how many workers with these resources the nodes have room while they are idle."""
+    """Return how many workers with these resources fit on the nodes when the nodes are idle."""
     places = 0
     for node in nodes:
         by_cores = int(node.get("CPU", 0) // resources.cpus)
@@ -251,7 +251,7 @@ def check_resources_fit(nodes: Sequence[Node], requests: Iterable[Resources]) ->
     for resources in dict.fromkeys(requests):
         places = count_places(nodes, resources)
         if places < resources.workers:
-            problem = f"a run asks for {describe_resources(resources)}, but Ray's nodes have room for {places}"
+            problem = f"a run needs {describe_resources(resources)}, but the Ray cluster has room for {places}"
             raise ConfigError(problem, "lower HARNESS_DEVICES or HARNESS_THREADS")
 
 
@@ -264,6 +264,6 @@ def describe_idle_gpus(nodes: Sequence[Node], threads: int | None) -> tuple[str,
     if not idle:
         return None
     return (
-        f"with {threads} threads for each worker, no cores are left for {idle} of {gpus} GPUs, which stay idle",
-        "unset HARNESS_THREADS and `threads` in the site's file, so that the GPUs of a node share its cores",
+        f"with {threads} threads per worker, no cores are left for {idle} of {gpus} GPUs, which stay idle",
+        "unset HARNESS_THREADS and `threads` in the site file, so that the GPUs of a node share its cores",
     )

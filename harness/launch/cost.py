@@ -1,7 +1,7 @@
-"""Predict the operations, time, disk space and GPU memory of a run.
+"""Estimate the FLOPs, time, disk space and GPU memory of a run.
 
-A spec knows its operations and bytes, given the counts of its network (`read_network_costs`). Its time follows from a
-speed, which is measured from the records of earlier runs if there are any (`measured_speeds`), and otherwise assumed.
+A spec computes its FLOPs and bytes from per-network counts (`read_network_costs`). The time follows from a speed,
+which is measured from the records of earlier runs if there are any (`measured_speeds`), and otherwise assumed.
 """
 
 from __future__ import annotations
@@ -30,19 +30,19 @@ from harness.specs.kinds import parse_spec
 from harness.tracking.records import Record, RunsFolder, read_spec
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
-# MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
-# BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/benchmarks.md).
+# MEASURED by `python -m bench.step_host` on one idle core of a 2.0 GHz Xeon: seconds of Python overhead per step of
+# BYOL with SyncBatchNorm, excluding the time in compiled graphs (docs/benchmarks.md).
 RESNET18_HOST_S = 0.0225
 RESNET50_HOST_S = 0.0432
-# ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
+# ASSUMED: kernel launch time per step; bench/step_cost.py counts 1,216 launches, at 4 microseconds each.
 LAUNCH_S = 0.005
-CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python in an update of a linear probe on cached features
-# A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
-# the assumed one, and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
+CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a linear probe on cached features
+# A run may be this many times slower than assumed. The lowest published speed of an H100 is half of the assumed
+# speed, and a 2.0 GHz Xeon took 1.4 to 2 times as long as the assumed CPU core.
 UNMEASURED_SLOWDOWN = 2
-SPEED_WITHOUT_FFCV = 0.7  # MEASURED: the speed of the loader, as a fraction of that with FFCV (docs/benchmarks.md)
+SPEED_WITHOUT_FFCV = 0.7  # MEASURED: loader throughput without FFCV relative to with FFCV (docs/benchmarks.md)
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
-REFERENCE_MACHINE = "a100"  # gives an unlisted GPU the ratios between the speeds of networks and of precisions
+REFERENCE_MACHINE = "a100"  # unlisted GPUs borrow this GPU's relative speeds across networks and precisions
 COSTS_FOLDER = "costs"  # in HARNESS_HOME; it may be deleted at any time
 COUNTER_VERSION = 1  # raise this number if a change to the counter or to a network makes stored counts wrong
 
@@ -68,10 +68,10 @@ class MachineSpeeds:
     loader_speed: float = 1.0  # as a fraction of the speeds in experiments/costs.yaml
 
     def speed(self, shape: WorkloadShape) -> Speed:
-        """Return the measured speed for a shape of work, or else the assumed one."""
+        """Return the measured speed for a workload, or the assumed speed if there is no measurement."""
         if shape in self.measured:
             return self.measured[shape]
-        if self.machine.memory_gb is None:  # a CPU is bound by its operations, and not by the traffic of its memory
+        if self.machine.memory_gb is None:  # a CPU is limited by compute, not by memory bandwidth
             return Speed(self.machine.predict_tflops(shape.precision), runs=0)
         resnet50 = replace(shape, encoder="resnet50_x1", image_size=224)
         traffic = _bytes_a_multiply_add(shape) / _bytes_a_multiply_add(resnet50)
@@ -80,12 +80,12 @@ class MachineSpeeds:
 
 @dataclass(frozen=True)
 class RunCost:
-    """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
+    """The cost of one run: its FLOPs, its disk space, and its hours on one device of the planned type.
 
     `Workload` explains `temporary_bytes` and `kept_bytes`.
 
     On a GPU without a measured speed, a run takes the largest of `compute_hours` (the GPU), `loader_hours` (the cores
-    that decode its images) and `host_hours` (the process that issues its updates). A measured speed includes all three;
+    that decode its images) and `host_hours` (the process that launches kernels). A measured speed includes all three;
     then only `host_hours` is given, because it limits what more GPUs can gain.
     """
 
@@ -100,7 +100,7 @@ class RunCost:
 
     @property
     def disk_bytes(self) -> int:
-        """Return the largest disk space that the run needs until it ends."""
+        """Return the run's peak disk usage."""
         return self.temporary_bytes + self.kept_bytes
 
 
@@ -119,7 +119,7 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
     if speeds.machine.memory_gb is None:
         if training.encoder_passes or speed.runs:
             return cost
-        # updates on cached features have so few operations that Python's time counts on a CPU too
+        # steps on cached features are so cheap that Python overhead matters even on a CPU
         return replace(cost, device_hours=hours + training.updates * CACHED_UPDATE_S / 3600)
 
     passes = training.updates * count_passes(training)
@@ -147,7 +147,7 @@ def add_snapshots(cost: RunCost, count: int) -> RunCost:
 
 
 def estimate_rescoring_cost(spec: RunSpec, speeds: MachineSpeeds) -> RunCost:
-    """Return the cost of scoring the classifier of a pretraining again: a forward pass of each test image."""
+    """Return the cost of re-evaluating a pretraining run's classifier: one forward pass per test image."""
     networks = read_network_costs()
     shape = spec.workload(networks, {}).shape
     _, multiply_adds = networks.encoder_cost(shape)
@@ -156,23 +156,23 @@ def estimate_rescoring_cost(spec: RunSpec, speeds: MachineSpeeds) -> RunCost:
 
 
 def rescoring_gpu_bytes(shape: WorkloadShape) -> float:
-    """Return the GPU memory for scoring the classifier of a pretraining again."""
+    """Return the GPU memory needed to re-evaluate a pretraining run's classifier."""
     networks = read_network_costs()
     weights = PARAMETER_BYTES * networks.encoder(shape).parameters
     return CUDA_OVERHEAD_BYTES + weights + INFERENCE_BATCH * networks.transient_bytes(shape, INFERENCE_MAPS)
 
 
 def count_passes(spec: RunSpec) -> int:
-    """Return into how many micro-batches an update is split; each takes the host's time."""
+    """Return the number of micro-batches per optimizer step; each adds host overhead."""
     if spec.is_pretraining and spec.bn_batch_size:
         return spec.global_batch_size // spec.bn_batch_size
     return 1
 
 
 def host_update_s(spec: RunSpec, depth: int) -> float:
-    """Return the seconds that each process of a run needs to issue one update with a single micro-batch.
+    """Return each process's host overhead, in seconds, for a step with a single micro-batch.
 
-    The time is taken to be linear in the encoder's depth (see `EncoderCost`), and at least that of a ResNet-18.
+    The time is assumed to be linear in the encoder's depth (see `EncoderCost`), with ResNet-18 as the minimum.
     """
     if not spec.encoder_passes:
         return CACHED_UPDATE_S
@@ -186,16 +186,16 @@ def host_update_s(spec: RunSpec, depth: int) -> float:
 
 
 def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
-    """Return the most memory that a run needs on each of its GPUs, if its updates are not compiled.
+    """Return a run's peak memory per GPU, without torch.compile.
 
-    `others` must contain the same specs as for `estimate_cost`. With `recomputes`, a pretraining uses activation
+    `others` must contain the same specs as for `estimate_cost`. With `recomputes`, pretraining uses activation
     checkpointing.
     """
     return CUDA_OVERHEAD_BYTES + spec.training_spec(others).gpu_bytes(read_network_costs(), others, workers, recomputes)
 
 
 def _bytes_a_multiply_add(shape: WorkloadShape) -> float:
-    """Return the bytes of activations that an encoder keeps for each of its operations."""
+    """Return the bytes of activations that an encoder stores per multiply-add."""
     encoder = read_network_costs().encoder(shape)
     nearest = min(encoder.kept_bytes, key=lambda size: abs(size - shape.image_size))
     return encoder.kept_bytes[nearest] / max(1, encoder.multiply_adds[nearest])
@@ -203,20 +203,20 @@ def _bytes_a_multiply_add(shape: WorkloadShape) -> float:
 
 @cache
 def read_network_costs() -> CostTable:
-    """Return the counts of all networks.
+    """Return the FLOP and memory counts of all networks.
 
-    experiments/costs.yaml has those of the papers' tables. Any other is counted when it is first needed, and kept in
-    HARNESS_HOME, so that only the first plan for a new encoder or image size imports torch.
+    experiments/costs.yaml covers the networks in the papers' tables. Other networks are counted on first use and cached
+    in HARNESS_HOME, so that only the first plan for a new encoder or image size imports torch.
     """
     return document_to_dataclass(CountingCostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
 @dataclass(frozen=True, kw_only=True)
 class CountingCostTable(CostTable):
-    """The content of experiments/costs.yaml, to which every other network is added when its cost is asked for."""
+    """The content of experiments/costs.yaml, extended on demand with other networks."""
 
     def count(self, cost_class: type[C], shape: WorkloadShape, height: int, width: int) -> C:
-        """Return a cost from its file; count it if it is not there."""
+        """Return a network's cost from the cache, or count and cache it."""
         home = home_folder()
         task = "encoder" if cost_class is EncoderCost else shape.kind
         digest = hashlib.sha256(json.dumps([COUNTER_VERSION, shape.encoder]).encode()).hexdigest()
@@ -230,16 +230,16 @@ class CountingCostTable(CostTable):
             counted = asdict(cost_counter.count_encoder(RunsFolder(home / "runs"), shape.encoder_spec, height))
         else:
             counted = asdict(cost_counter.count_dense_network(shape.encoder_spec, task, height, width))
-        with suppress(OSError):  # a plan must also work with a HARNESS_HOME that the user may only read
+        with suppress(OSError):  # planning must also work with a read-only HARNESS_HOME
             path.parent.mkdir(parents=True, exist_ok=True)
             write_atomically(path, f"# {shape.encoder}\n{yaml.safe_dump(counted, sort_keys=False)}".encode())
         return from_dict(cost_class, counted)
 
 
 def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
-    """Return the speed of a machine for each shape of work that it has finished, or else rehearsed.
+    """Return a machine's speed for each workload, measured from finished runs or, failing that, smoke tests.
 
-    A speed is the operations of all these runs, divided by their device time, which includes reading images.
+    The speed is the runs' total FLOPs divided by their device time, which includes data loading.
     """
     smoke_tests = _measure_speeds(runs.smoke_tests, machine, _time_smoke_test_run)
     return smoke_tests | _measure_speeds(runs, machine, _time_finished_run)
@@ -248,7 +248,7 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
 def _measure_speeds(
     runs: RunsFolder, machine: Machine, time_run: Callable[[Record, Machine], float]
 ) -> dict[WorkloadShape, Speed]:
-    """Return the speeds of the runs in a folder; `time_run` gives the device-seconds of one, or 0 to leave it out."""
+    """Return the speeds of the runs in a folder; `time_run` returns a run's device-seconds, or 0 to skip the run."""
     flops = defaultdict[WorkloadShape, float](float)
     seconds = defaultdict[WorkloadShape, list[float]](list)
     for record in runs.read_all(runs.keys()).values():
@@ -266,7 +266,7 @@ def _measure_speeds(
 
 
 def _time_finished_run(record: Record, machine: Machine) -> float:
-    """Return the device-seconds of a finished run; of a pretraining, without the compiling of its first update."""
+    """Return the device-seconds of a finished run. For pretraining, exclude the first step, which compiles."""
     seconds = device_seconds(record, machine)
     if record.kind == "pretrain" and record.cost.get("wall_s"):
         seconds *= 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
@@ -274,11 +274,11 @@ def _time_finished_run(record: Record, machine: Machine) -> float:
 
 
 def _time_smoke_test_run(record: Record, machine: Machine) -> float:
-    """Return the device-seconds of a rehearsed run's updates, without the start, which takes most of its time."""
+    """Return the device-seconds of a smoke test run's steps, excluding start-up, which dominates such a short run."""
     if not record.cost.get("update_s") or record.environment.get("device") not in machine.reported:
         return 0.0
     spec = parse_spec(record.spec, RunSpec)
-    if not spec.encoder_passes:  # the time of its updates says nothing about the time for its features
+    if not spec.encoder_passes:  # the step time does not include feature extraction
         return 0.0
     devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
     return spec.updates * record.cost["update_s"] * devices
@@ -314,8 +314,8 @@ def _read_workload(record: Record, runs: RunsFolder) -> Workload:
 def find_gpu(name: str, runs: RunsFolder) -> Machine:
     """Return the machine that `--gpu` names: by its entry in machines.yaml, or as torch reports it.
 
-    An unlisted GPU is the reference machine, made as much faster or slower as the measurements say. The measurement
-    with the best ratio counts, because the others may have waited for the loader or the host.
+    An unlisted GPU is modelled as the reference machine, scaled by the ratio of measured to assumed speed. The best
+    ratio is used, because slower runs may have been limited by the loader or the host.
     """
     listed = name if name in read_machines() else find_machine_name(name)
     if listed:
@@ -334,7 +334,7 @@ def find_gpu(name: str, runs: RunsFolder) -> Machine:
 
 
 def _list_unlisted_gpus(runs: RunsFolder) -> dict[str, float]:
-    """Return the memory in GB of each unlisted GPU that a run or a rehearsal has used; 0 if no record has it."""
+    """Return the memory in GB of each unlisted GPU that a run or a smoke test has used; 0 if no record has it."""
     listed = index_by_device()
     memories_gb: dict[str, float] = {}
     for folder in (runs, runs.smoke_tests):

@@ -1,4 +1,4 @@
-"""Count the operations and the memory of any encoder, and of the networks of the dense tasks, at any image size.
+"""Count the FLOPs and memory of any encoder or dense prediction network, at any image size.
 
 Networks are built on torch's meta device, which computes only the shapes of tensors.
 """
@@ -29,7 +29,7 @@ def count_encoder(runs: RunsFolder, spec: EncoderSpec, size: int) -> EncoderCost
 
     An encoder that reads the values of its tensors cannot run on the meta device, and is counted on the CPU.
     """
-    with suppress(Exception):  # foreign code may fail in any way; a true fault is raised again on the CPU
+    with suppress(Exception):  # third-party code may fail in any way; a real error is raised again on the CPU
         return _count_on_device(runs, spec, size, "meta")
     try:
         return _count_on_device(runs, spec, size, "cpu")
@@ -37,10 +37,10 @@ def count_encoder(runs: RunsFolder, spec: EncoderSpec, size: int) -> EncoderCost
         raise
     except Exception as error:
         reason = escape_controls(first_line(error))
-        problem = f"the encoder {spec.architecture[0]} cannot be computed for images of {size} px ({reason})"
+        problem = f"the encoder {spec.architecture[0]} fails on images of {size} px ({reason})"
         remedy = (
-            "choose another size with `--set evaluate.data.image_size=N`, or data.image_size for a pretraining, "
-            "or data.views.further.NAME.size for its small views"
+            "choose another size with `--set evaluate.data.image_size=N`, or data.image_size for pretraining, "
+            "or data.views.further.NAME.size for multi-crop views"
         )
         raise ConfigError(problem, remedy) from error
 
@@ -84,6 +84,6 @@ def _build_encoder(runs: RunsFolder, spec: EncoderSpec, size: int) -> Encoder:
 
 
 def _build_resnet(spec: EncoderSpec) -> ResNet:
-    """Build a ResNet with batch norms and torch's padding, because its count holds for all with its name and width."""
+    """Build a ResNet with batch norm and torch's padding; the counts depend only on its name and width."""
     name, width, _ = spec.architecture
     return build_imported_encoder(name, width)

@@ -1,4 +1,4 @@
-"""Execute the missing runs of a plan in this process, without Ray, so that `print` and pdb work."""
+"""Perform the missing runs of a plan in this process, without Ray, so that `print` and pdb work."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from harness.training.loop import Stopped
 
 
 def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[], None] | None = None) -> Outcome:
-    """Execute one run after the other, on the first GPU if there is one; none is retried or stopped early.
+    """Run sequentially, on the first GPU if there is one, without retries or early stopping.
 
     Raises KeyboardInterrupt after a signal, or if the user quits pdb.
     """
@@ -39,19 +39,19 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
     resources = predict_resources(plan, replace(site, devices=1, gpu_share=1.0), gpus)
     write_specs(plan, site.runs)
     context = replace(make_run_context(plan, site), device="cuda:0" if first_gpu else "cpu")
-    if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray, as in a notebook
+    if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray session, as in a notebook
         del os.environ["PYTHONBREAKPOINT"]
     for note in check_compilations(list_compile_checks(plan, resources), context):
         say(note)
 
     queue = RunQueue(plan, site.runs)
     stop = threading.Event()
-    # a display that is redrawn would hide the prompt of pdb
+    # a live display would hide the pdb prompt
     with DriverShutdown() as shutdown, Progress(queue, say, on_result, redraws=False):
         shutdown.let_runs_finish(stop.set, say)
         while queue.left and not stop.is_set():
             run = next(queue.list_ready(), None)
-            if run is None:  # all that is left waits for another command
+            if run is None:  # all remaining runs are waiting for another command
                 time.sleep(POLL_INTERVAL_S)
             elif group := queue.take(run):
                 say(f"running: {', '.join(map(run_title, group))}")

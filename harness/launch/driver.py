@@ -1,4 +1,4 @@
-"""Prepare what the driver, the process of a command, needs to execute runs with or without Ray."""
+"""Set up the driver, the main process of a command, to launch runs with or without Ray."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ SPEC_WRITER_THREADS = 16  # how many specs are written at the same time
 
 @dataclass(frozen=True)
 class Outcome:
-    """The end of a command's runs, and the GPUs that it had.
+    """The final statuses of a command's runs, and the GPUs that were available.
 
     Attributes:
-        statuses: by key, `done`, `diverged`, `stopped`, `failed`, or `skipped` if a run that it needs has failed.
-        errors: by key, why a run has failed, as far as this command knows.
+        statuses: by key, `done`, `diverged`, `stopped`, `failed`, or `skipped` if a dependency has failed.
+        errors: by key, the error of each failed run, if this command knows it.
 
     """
 
@@ -43,7 +43,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class TrialSetup:
-    """The settings that all trials have in common: those of their runs, and the driver's folder and versions."""
+    """The settings shared by all trials: the run context, and the driver's folder and package versions."""
 
     context: RunContext
     folder: Path
@@ -54,7 +54,7 @@ class TrialSetup:
         return self.folder / f"stop-{key}"
 
     def placement_file(self, trial_id: str) -> Path:
-        """Return the file with the ids of the placement group of a trial's workers, and of the node of each rank."""
+        """Return the file that stores a trial's placement group id and the node id of each rank."""
         return self.folder / f"placement-{trial_id}"
 
 
@@ -66,12 +66,12 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
             continue
         key = find_import_key(encoder)
         if key and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
-            remedy = "import its file again with `harness import`, under the name that the table uses"
-            raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")
+            remedy = "import the checkpoint again with `harness import`, under the name that the table uses"
+            raise ConfigError(f"{run.cells[0]}: the imported encoder is not in {runs.path}; {remedy}")
 
 
 def write_specs(plan: Plan, runs: RunsFolder) -> None:
-    """Write the specs of all runs, several at a time, because each of thousands of files waits for the disk."""
+    """Write the specs of all runs in parallel, because there may be thousands and each write waits for the disk."""
     # the folder of a run with an unreadable record may belong to another user
     unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
     specs = [spec for key, spec in plan.specs.items() if key not in unreadable]
@@ -92,7 +92,7 @@ def make_run_context(plan: Plan, site: Site) -> RunContext:
 
 
 def find_labelled_datasets(plan: Plan) -> dict[str, str]:
-    """Return for each missing pretraining, by key, the first dataset with classes on which the plan evaluates it."""
+    """Map each missing pretraining run's key to the first classification dataset on which the plan evaluates it."""
     pretrainings = {run.key for run in plan.missing if run.spec.is_pretraining}
     datasets: dict[str, str] = {}
     for run in plan.runs:

@@ -1,4 +1,4 @@
-"""Plan the runs of experiments from the records at this site, and estimate what they cost."""
+"""Plan the runs that experiments still need, and estimate their cost."""
 
 from __future__ import annotations
 
@@ -38,17 +38,17 @@ from harness.tracking.code_version import name_files
 from harness.tracking.records import FINISHED_STATES, Record, RunsFolder
 from harness.tracking.run_index import read_index
 
-NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
+NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
 
 
 @dataclass(frozen=True)
 class Estimate:
-    """The cost of a study's missing runs, on a cluster or else on one device."""
+    """The cost of a study's missing runs, on a cluster if `gpus` is set and otherwise on one device."""
 
     plan: Plan
-    gpus: int | None = None  # the devices of the cluster
-    resources: Mapping[str, Resources] = field(default_factory=dict)  # of each missing run on the cluster
-    later_runs: tuple[str, ...] = ()  # sentences on runs that depend on results, and so are not counted
+    gpus: int | None = None  # the number of devices in the cluster
+    resources: Mapping[str, Resources] = field(default_factory=dict)  # for each missing run, by run key
+    later_runs: tuple[str, ...] = ()  # notes about runs that depend on results and are not counted yet
 
     @cached_property
     def schedule(self) -> Schedule:
@@ -61,27 +61,27 @@ class Estimate:
 
     @property
     def needs_gpus(self) -> bool:
-        """Return whether a pretraining is missing, at a scale that is made for GPUs."""
+        """Return whether any pretraining run is missing and the plan targets GPUs."""
         return self.plan.speeds.machine.memory_gb is not None and any(run.spec.is_pretraining for run in self.todo)
 
     @property
     def device_hours(self) -> float:
-        """Return the hours of all devices together that the missing runs take."""
+        """Return the total device-hours of the missing runs."""
         return total_device_hours(self.todo)
 
     @property
     def wall_hours(self) -> float:
-        """Return the hours until the last run has ended, on the cluster or else on one device."""
+        """Return the wall-clock hours until the last run ends."""
         return self.schedule.wall_hours
 
     @property
     def first_table_hours(self) -> float | None:
-        """Return the hours until every cell has its first seed; None if that is now, or only at the end."""
+        """Return the hours until every cell has one seed; None if that is already so, or is only so at the end."""
         return self.schedule.first_table_hours
 
     @property
     def notes(self) -> list[str]:
-        """Return what may not fit, what the profile has replaced, where image sizes differ, and what follows."""
+        """Return notes on GPU memory, scaled-down settings, differing image sizes and follow-up runs."""
         notes = []
         if warning := describe_lack_of_memory(self.plan, self.resources, self.plan.speeds.machine.memory_gb):
             notes.append(warning)
@@ -95,7 +95,7 @@ class Estimate:
         return [*notes, *self.later_runs]
 
     def __repr__(self) -> str:
-        """Answer in a few lines: the runs, their time, the GPUs of a run, and the disk space."""
+        """Summarise the number of runs, the time, the GPUs per run and the disk space."""
         plan = self.plan
         lines = [_describe_runs(plan)]
         if not self.todo:
@@ -104,7 +104,7 @@ class Estimate:
         if self.gpus:
             line = f"on {self.gpus} x {plan.speeds.machine.device}: {_format_time_range(self.wall_hours, plan)}"
             if self.first_table_hours is not None:
-                line += f"; a first whole table after {_format_time_range(self.first_table_hours, plan)}"
+                line += f"; first seed of every cell after {_format_time_range(self.first_table_hours, plan)}"
             lines.append(line)
         if memory_gb := plan.speeds.machine.memory_gb:
             if self.gpus:
@@ -137,7 +137,7 @@ def plan_runs(
 
 
 def _find_real_machine(site: Site) -> Machine:
-    """Return the GPU or CPU that executes the runs of a site; an A100 stands for a GPU whose type is not known."""
+    """Return the GPU or CPU that a site's runs will use; assume an A100 if the GPU type is unknown."""
     local = find_local_machine() if site.is_local else None
     return local or find_machine("a100", "the default GPU")
 
@@ -152,26 +152,27 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
 
 
 def warn_of_changed_code(runs: Sequence[NeededRun]) -> None:
-    """Name the finished runs that were computed by code that has changed since, and the changed files."""
+    """Warn about finished runs whose code has changed since, and list the changed files."""
     changed = [run for run in runs if run.changed_files]
     if changed:
         files = name_files(chain.from_iterable(run.changed_files for run in changed))
         problem = f"computed by code that has changed since ({files})"
-        print_notice(f"{name_runs(changed)}: {problem}; if this moves numbers, `run --redo-changed` repeats the runs")
+        remedy = "if the change affects results, repeat these runs with `run --redo-changed`"
+        print_notice(f"{name_runs(changed)}: {problem}; {remedy}")
 
 
 def warn_of_outdated_runs(runs: Sequence[NeededRun]) -> None:
-    """Warn the user about finished runs whose inputs have changed, and say what becomes of them."""
+    """Warn about finished runs whose inputs have changed, and explain how to update them."""
     if named := name_runs([run for run in runs if run.status == "outdated" and not run.only_rescores]):
-        problem = "outdated, because an encoder, a candidate or a dataset that was used has changed or is gone"
-        print_notice(f"{named}: {problem}; `harness run` brings these runs up to date, and keeps the old attempts")
+        problem = "outdated, because an input (encoder, candidate run or dataset) has changed or is missing"
+        print_notice(f"{named}: {problem}; `harness run` updates these runs and keeps the old attempts")
     if named := name_runs([run for run in runs if run.only_rescores]):
         problem = "the test scores are outdated, because the test split has changed or was not recorded"
-        print_notice(f"{named}: {problem}; `harness run` scores the saved classifiers again, without training")
+        print_notice(f"{named}: {problem}; `harness run` re-evaluates the saved classifiers without retraining")
 
 
 def warn_of_unreadable_records(runs: Sequence[NeededRun], site: Site) -> None:
-    """Say why records cannot be read; their runs are left out, and all other runs continue."""
+    """Warn about unreadable records. The affected runs are skipped, and all other runs continue."""
     site.runs.read_all([run.key for run in runs if run.status == "unreadable"], print_notice)
 
 
@@ -186,7 +187,7 @@ def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
 
 
 def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
-    """Say in a few words which runs a command is going to execute, and how long this takes."""
+    """Print how many runs a command is about to start, and the estimated time."""
     say(_describe_runs(plan))
     if not plan.missing:
         return
@@ -195,7 +196,7 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
         time += ", plus about a minute to start Ray"
     say(time)
     if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
-        say("FFCV is not installed, so these runs decode their JPEG files more slowly; `make setup` installs it")
+        say("FFCV is not installed, so JPEG decoding will be slower; install it with `make setup`")
     schedule = simulate_schedule(plan.missing)
     if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
         say(_describe_disk(schedule))
@@ -204,11 +205,11 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
 def _describe_runs(plan: Plan) -> str:
     pretrainings = sum(run.spec.is_pretraining for run in plan.missing)
     evaluations = len(plan.missing) - pretrainings
-    line = f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')}"
+    line = f"to do: {pluralize(pretrainings, 'pretraining run')} and {pluralize(evaluations, 'evaluation run')}"
     if not all(expansion.ignores_profile for expansion in plan.expansions):
-        line += f" at the profile {plan.profile}"
+        line += f" with the {plan.profile} profile"
     if finished := count_finished(plan.runs):
-        line += f" ({pluralize(finished, 'run')} finished before)"
+        line += f" ({pluralize(finished, 'run')} already finished)"
     return line
 
 
@@ -222,12 +223,12 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
     for run in plan.missing:
         workers, _ = find_fewest_gpus(plan, run, memory_gb)
         fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
-    return f"{describe_gpus_per_run(fewest)} (the fewest that hold them)"
+    return f"{describe_gpus_per_run(fewest)} (the minimum to fit in memory)"
 
 
 def _describe_disk(schedule: Schedule) -> str:
     kept = kept_disk_bytes(schedule.runs)
-    return f"disk for runs: {format_bytes(schedule.peak_disk_bytes)}, of which {format_bytes(kept)} are kept"
+    return f"disk space for runs: {format_bytes(schedule.peak_disk_bytes)} at peak, {format_bytes(kept)} afterwards"
 
 
 def _speed_basis(plan: Plan) -> str:
@@ -239,11 +240,11 @@ def _speed_basis(plan: Plan) -> str:
     if not any(measured_runs):
         return " (assumed speed)"
     rest = "" if all(measured_runs) else ", partly assumed"
-    return f" (measured on {pluralize(sum(measured_runs), 'run')}{rest})"
+    return f" (speed measured on {pluralize(sum(measured_runs), 'run')}{rest})"
 
 
 def _format_time_range(hours: float, plan: Plan) -> str:
-    """Format a time of a plan's missing runs; unless all speeds were measured, as in `1,200 to 2,300 hours`."""
+    """Format an estimated time; use a range such as `1,200 to 2,300 hours` if any speed is assumed."""
     assumed = [run for run in plan.missing if run.cost.shape not in plan.speeds.measured]
     ends = [hours]
     if assumed:
@@ -266,27 +267,27 @@ def format_hours(value: float) -> str:
 
 
 def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
-    """Say if this CPU could compute faster. The precision is part of a run's key, so only the user changes it."""
+    """Suggest bfloat16 if this CPU supports it. Precision is part of the run key, so only the user may change it."""
     slow = [run for run in plan.list_full_size_runs() if getattr(run.spec, "precision", None) == "float32"]
     if slow and has_bfloat16_cpu() and _find_real_machine(site).memory_gb is None:
         setting = "precision" if any(run.spec.is_pretraining for run in slow) else "evaluate.precision"
-        say(f"this CPU has bfloat16: --set {setting}=bfloat16 may be about twice as fast, and starts a new run")
+        say(f"this CPU supports bfloat16: --set {setting}=bfloat16 may be about twice as fast (it starts a new run)")
 
 
 def advise_on_toy_data(expansions: Sequence[ExpandedTable], say: Say) -> None:
-    """Say how custom rows get numbers on real data."""
+    """Warn if custom rows are evaluated on toy data, and explain how to use real data."""
     custom_cells = chain.from_iterable(expansion.custom_cells.values() for expansion in expansions)
     subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
     replicates = chain.from_iterable(table.replicates for table in expansions if table.custom_cells)
     if any(one.evaluation.data.is_toy for one in replicates):
         say(
-            f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
-            f"nothing about {subject}. For the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
+            f"the {expansions[0].profile} profile uses toy data, so its results cannot be used to judge {subject}. "
+            f"To use the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
         )
 
 
 def warn_of_other_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site) -> set[str]:
-    """Say which missing results the home has with other settings, and return the ids of their tables."""
+    """Warn if missing results exist with different settings, and return the ids of the affected tables."""
     missing = {run.key for run in runs if run.is_missing}
     tables = set()
     for expansion in expansions:
@@ -301,9 +302,9 @@ def warn_of_other_results(expansions: Sequence[ExpandedTable], runs: Sequence[Ne
         if not found:
             continue
         replicate, record = found[0]
-        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other candidates"
-        problem = f"the home has {pluralize(len(found), 'result')} with other settings ({differences})"
-        remedy = f"to get them, restore the {PRECISION_VARIABLE} and the files of then (commit {record.commit[:7]})"
+        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "different candidate runs"
+        problem = f"found {pluralize(len(found), 'earlier result')} with different settings ({differences})"
+        remedy = f"to use them, check out commit {record.commit[:7]} and restore the settings and {PRECISION_VARIABLE}"
         print_notice(f"{expansion.name}: {problem}; {remedy}")
         tables.add(expansion.table)
     return tables
@@ -316,7 +317,7 @@ def _find_latest_result(keys: Iterable[str], kind: str, runs: RunsFolder) -> Rec
 
 
 def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolder) -> list[str]:
-    """Return the settings in which an earlier evaluation and its encoder differ from a cell's present ones."""
+    """List the settings that differ between an earlier evaluation (including its encoder) and the current cell."""
     differences = _compare_settings(earlier, replicate.evaluation)
     subject = earlier.spec.get("subject")
     if subject and (encoder := runs.read_all([subject]).get(subject)):
@@ -327,9 +328,9 @@ def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolde
 def _compare_settings(earlier: Record, spec: Spec) -> list[str]:
     try:
         recorded = to_json_value(parse_spec(earlier.spec))  # this gives renamed settings their current names
-    except StructureError:  # other code has written the record, and knew other settings
+    except StructureError:  # the record comes from another version of the code, with different settings
         recorded = earlier.spec
     then = dict(flatten_settings(recorded))
     now = dict(flatten_settings(to_json_value(spec)))
     names = [name for name in then | now if then.get(name) != now.get(name) and name not in ("subject", "candidates")]
-    return [shorten_hashes(f"{name} {then.get(name, 'unset')}, now {now.get(name, 'unset')}") for name in names]
+    return [shorten_hashes(f"{name} was {then.get(name, 'unset')}, now {now.get(name, 'unset')}") for name in names]

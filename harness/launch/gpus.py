@@ -1,8 +1,8 @@
 """Decide how many GPUs and CPU cores each run gets, and whether it is worth compiling.
 
-A run gets the fewest GPUs on which it fits into 80 % of their memory. It uses activation checkpointing only if no
-number of GPUs is enough without. It gets more GPUs only where these would otherwise idle (`_count_busy_gpus`). The
-choice depends on specs and machines, but on no measurement and no progress, so a job that is requeued repeats it.
+A run gets the fewest GPUs on which it fits into 80 % of their memory. Activation checkpointing is used only if the run
+does not fit otherwise. A run gets more GPUs only if they would be idle (`_count_busy_gpus`). The choice depends on
+specs and machines, not on measurements or progress, so a requeued job makes the same choice.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH
 from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan, BatchPlanError
 
-USABLE_MEMORY = 0.8  # the rest is for errors of the prediction, for compiling, and for fragmentation
-# With fewer images of an update, a GPU waits for the others about as long as it works. Only memory forces this.
+USABLE_MEMORY = 0.8  # leaves headroom for estimation errors, compilation and fragmentation
+# Below this per-GPU batch size, synchronisation takes about as long as compute. Runs go lower only to fit in memory.
 FEWEST_IMAGES_A_GPU = 32
-# An A100 computes a smaller update or forward pass in under 50 ms, and more GPUs would only wait for their hosts.
+# An A100 computes a smaller step or forward pass in under 50 ms, so more GPUs would be limited by host overhead.
 SMALL_UPDATE_FLOPS = 1e12
 SMALL_PASS_FLOPS = 3e12
-# Compiling takes about so long, so it cannot pay off in a run for which the reference GPU is predicted to need less.
+# The approximate compilation time. Runs that are estimated to be shorter on the reference GPU are not compiled.
 COMPILED_FROM_MINUTES = 2
-MOST_GPUS = 512  # for one run, if there is no cluster that limits them
-STARTED_FOLDER = "started"  # in HARNESS_HOME; lists the runs that a plan lacked when it first started on some GPUs
+MOST_GPUS = 512  # per run, when planning without a cluster
+STARTED_FOLDER = "started"  # in HARNESS_HOME; lists the runs that were missing when a plan first started on N GPUs
 
 
 @dataclass(frozen=True)
@@ -56,12 +56,12 @@ class ClusterGpus:
     cores_per_gpu: int = 1  # on the node that has the fewest
     per_node: int = 8  # in the node that has the fewest; assumed if a plan is made without a cluster
     bfloat16: bool = True  # whether all GPUs support it
-    cores: int = 1  # without GPUs, those of the largest node
+    cores: int = 1  # cores of the largest node; used only without GPUs
 
 
 @dataclass(frozen=True, kw_only=True)
 class Resources:
-    """The workers of a run, the CPUs and GPU of each, and how they use the GPU."""
+    """A run's number of workers, the CPU cores and GPU share per worker, and its GPU options."""
 
     workers: int
     cpus: int
@@ -71,10 +71,10 @@ class Resources:
 
 
 def choose_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
-    """Return the resources of each missing run by its key, for a command that is about to execute these runs.
+    """Return the resources of each missing run by key, for a command that is about to start these runs.
 
-    It notes in HARNESS_HOME which runs are missing, so that the last of them do not get more GPUs than the first if the
-    command is repeated. Raises ConfigError if a run cannot use the GPUs.
+    The missing runs are saved in HARNESS_HOME, so that repeating the command does not give the last runs more GPUs than
+    the first. Raises ConfigError if a run cannot use the GPUs.
     """
     resources = predict_resources(plan, site, gpus)
     if gpus.count > 1:
@@ -85,7 +85,7 @@ def choose_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
 
 
 def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
-    """Return the resources that `choose_resources` would, and write nothing."""
+    """Return the same resources as `choose_resources`, without writing anything."""
     cpus = site.threads or gpus.cores_per_gpu
     one_worker = Resources(workers=1, cpus=cpus, gpu=1.0 if gpus.count else 0.0, compiles=False)
     of_rescoring = {run.key: one_worker for run in plan.missing if run.only_rescores}
@@ -118,13 +118,13 @@ def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[s
 
 
 def list_compile_checks(plan: Plan, resources: Mapping[str, Resources]) -> list[str]:
-    """Return the key of one missing run for each form of code that is compiled only if it passes a check."""
+    """Return the key of one missing run per code path that must pass a check before it is compiled."""
     keys = [run.key for run in plan.missing if resources[run.key].gpu and resources[run.key].compiles is None]
     return list_runs_to_check(keys, plan.specs)
 
 
 def describe_gpus_per_run(resources: Collection[Resources]) -> str:
-    """Return a line such as `GPUs a run: 8 for 24 runs, 1 for 3 runs`; an empty text if no run gets a GPU."""
+    """Return a line such as `GPUs per run: 8 for 24 runs, 1 for 3 runs`; empty if no run gets a GPU."""
     runs_by_count = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
     parts = []
     for (count, recomputes), runs in sorted(runs_by_count.items(), reverse=True):
@@ -132,11 +132,11 @@ def describe_gpus_per_run(resources: Collection[Resources]) -> str:
         if recomputes:
             part += " with activation checkpointing"
         parts.append(part)
-    return f"GPUs a run: {', '.join(parts)}" if parts else ""
+    return f"GPUs per run: {', '.join(parts)}" if parts else ""
 
 
 def describe_lack_of_memory(plan: Plan, resources: Mapping[str, Resources], memory_gb: float | None) -> str:
-    """Return a warning if a run is predicted not to fit on the GPUs that HARNESS_DEVICES gives it, or else nothing."""
+    """Return a warning if a run is unlikely to fit on the HARNESS_DEVICES GPUs; otherwise an empty string."""
     for run in plan.without_rescoring().missing:
         own = resources.get(run.key)
         if memory_gb and own and not _fits(plan, run, own.workers, memory_gb, own.recomputes):
@@ -145,13 +145,13 @@ def describe_lack_of_memory(plan: Plan, resources: Mapping[str, Resources], memo
 
 
 def describe_resources(resources: Resources) -> str:
-    """Describe the resources of a run, as in `8 workers of 12 CPU and 1 GPU each`."""
+    """Describe the resources of a run, as in `8 workers with 12 CPU and 1 GPU each`."""
     each = f"{resources.cpus:g} CPU"
     if resources.gpu:
         each += f" and {resources.gpu:g} GPU"
     if resources.workers == 1:
-        return f"1 worker of {each}"
-    return f"{resources.workers} workers of {each} each"
+        return f"1 worker with {each}"
+    return f"{resources.workers} workers with {each} each"
 
 
 def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
@@ -186,17 +186,18 @@ def _choose_worker_counts(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: 
         useful = [count for count in fitting[run.key] if count <= most]
         counts[run.key] = max(useful, default=fitting[run.key][0])
         begun = _read_begun_count(run, site)
-        if begun in fitting[run.key]:  # another number of GPUs would round differently
+        if begun in fitting[run.key]:  # a different GPU count would change floating-point rounding
             counts[run.key] = begun
     return counts
 
 
 def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]], gpus: ClusterGpus) -> dict[str, int]:
-    """Return for each run how many GPUs it can take without taking one that another run would use.
+    """Return how many GPUs each run can use without taking any from another run.
 
-    GPUs would idle for two reasons. There may be too few runs, so the pretrainings divide the cluster among them, and
-    so do the evaluations. And runs start in the order of the plan, in which pretrainings and linear probes alternate:
-    a small one would keep a whole node from the next large one. So all get the GPUs of the largest, up to a node.
+    GPUs can be idle for two reasons. First, there may be too few runs, so the cluster is divided evenly among the
+    pretraining runs, and likewise among the evaluation runs. Second, pretraining runs and linear probes alternate in
+    the plan, and a small run would block a whole node for the next large run. So both kinds get as many GPUs as the
+    largest pretraining run, up to one node.
     """
     pretrainings = [run for run in runs if run.spec.is_pretraining]
     largest = max((fitting[run.key][0] for run in pretrainings), default=1)
@@ -210,7 +211,7 @@ def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]
 
 
 def _list_fitting_counts(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float | None) -> list[int]:
-    """Return the numbers of GPUs on which a run fits, in rising order; raise ConfigError if there is none."""
+    """Return the GPU counts on which a run fits, in ascending order; raise ConfigError if there are none."""
     spec = run.spec.training_spec(plan.specs)
     most = 1 if _is_small(plan, run) else gpus.count
     counts = _list_even_counts(spec.global_batch_size or INFERENCE_BATCH, spec.bn_batch_size or 1, most)
@@ -219,7 +220,7 @@ def _list_fitting_counts(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_
         if fitting:
             in_whole_nodes = [count for count in fitting if count <= gpus.per_node or count % gpus.per_node == 0]
             return in_whole_nodes or fitting
-    assert memory_gb is not None, "every run fits into an unknown memory"
+    assert memory_gb is not None, "every run fits if the memory size is unknown"
     raise _explain_lack_of_memory(plan, run, counts[-1], memory_gb)
 
 
@@ -244,19 +245,19 @@ def _fits(plan: Plan, run: PlannedRun, workers: int, memory_gb: float | None, re
 
 def _describe_need(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> str:
     needed_gb = peak_gpu_bytes(run.spec, plan.specs, workers, recomputes=True) / 1e9
-    need = f"{run.kind} {run.cells[0]} is predicted to need {needed_gb:.0f} GB a GPU on {pluralize(workers, 'GPU')}"
+    need = f"{run.kind} {run.cells[0]} needs an estimated {needed_gb:.0f} GB per GPU on {pluralize(workers, 'GPU')}"
     return f"{need}, more than {USABLE_MEMORY:.0%} of {memory_gb:g} GB"
 
 
 def _explain_lack_of_memory(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> ConfigError:
-    remedy = f"use more GPUs, or set HARNESS_DEVICES={workers} and let `harness smoke-test` try it"
+    remedy = f"use more GPUs, or set HARNESS_DEVICES={workers} and try it with `harness smoke-test`"
     if batch := _find_fitting_bn_batch_size(plan, run, workers, memory_gb):
-        remedy += f", or change the experiment to gradient accumulation with --set schedule.bn_batch_size={batch}"
+        remedy += f", or use gradient accumulation with --set schedule.bn_batch_size={batch} (this changes results)"
     return ConfigError(_describe_need(plan, run, workers, memory_gb), remedy)
 
 
 def _find_fitting_bn_batch_size(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> int | None:
-    """Return the most images in one pass with which a pretraining fits on so many GPUs; None if there are none."""
+    """Return the largest micro-batch size with which a pretraining run fits on `workers` GPUs, or None."""
     if not isinstance(run.spec, PretrainSpec):
         return None
     images = run.spec.global_batch_size // workers
@@ -270,7 +271,7 @@ def _find_fitting_bn_batch_size(plan: Plan, run: PlannedRun, workers: int, memor
 
 
 def _is_small(plan: Plan, run: PlannedRun) -> bool:
-    """Return whether the updates or forward passes of a run are so small that it gains nothing from more workers."""
+    """Return whether the steps or forward passes of a run are so small that it gains nothing from more workers."""
     updates = run.spec.training_spec(plan.specs).updates
     if updates:
         return run.cost.flops / updates < SMALL_UPDATE_FLOPS
@@ -279,7 +280,7 @@ def _is_small(plan: Plan, run: PlannedRun) -> bool:
 
 
 def _read_begun_count(run: PlannedRun, site: Site) -> int:
-    """Return the number of GPUs on which a run has begun; 0 if it has not, or if it has failed on them."""
+    """Return the number of GPUs on which a run was started; 0 if it has not started, or has failed."""
     if run.status not in ("running", "interrupted"):
         return 0
     record = site.runs.read(run.key)
@@ -295,18 +296,18 @@ def _started_file(plan: Plan, site: Site, gpus: ClusterGpus) -> Path:
 
 
 def _read_started_keys(plan: Plan, site: Site, gpus: ClusterGpus) -> set[str]:
-    """Return the runs that were missing when this plan first started on so many GPUs; none if it never has."""
+    """Return the runs that were missing when this plan first started on this many GPUs; empty if it never did."""
     path = _started_file(plan, site, gpus)
     try:
         return set(json.loads(path.read_bytes()))
     except FileNotFoundError:
         return set()
     except (ValueError, TypeError) as error:
-        raise ConfigError(f"{path} is damaged", "delete it") from error
+        raise ConfigError(f"{path} is corrupt", "delete it") from error
 
 
 def _impose_worker_count(plan: Plan, workers: int) -> dict[str, int]:
-    """Give the missing runs the workers that HARNESS_DEVICES asks for, whatever is predicted of their memory."""
+    """Give the missing runs the number of workers set by HARNESS_DEVICES, regardless of their estimated memory."""
     counts = {}
     for run in plan.missing:
         is_small_evaluation = _is_small(plan, run) and not run.spec.is_pretraining
@@ -327,10 +328,10 @@ def _assign_cpus(plan: Plan, site: Site, cores: int) -> dict[str, Resources]:
 
 
 def _share_spare_cores(plan: Plan, site: Site, cores: int) -> dict[str, int]:
-    """Return the threads of the full-size runs on a CPU: pretrainings share the cores, and then evaluations do.
+    """Return the thread count of each full-size CPU run: pretraining runs share the cores, then evaluation runs do.
 
-    The number of threads changes the rounding. So a run keeps that of its first attempt, and the runs of the papers'
-    tables always have one. Threads that compete with other work wait for each other, so OMP_NUM_THREADS is respected.
+    The thread count affects rounding, so a run keeps the count of its first attempt, and runs of the papers' tables
+    always use one thread. OMP_NUM_THREADS is respected, because oversubscribed threads stall each other.
     """
     limit = os.environ.get("OMP_NUM_THREADS", "")
     most = int(limit) if limit.isdecimal() else cores

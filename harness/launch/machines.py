@@ -1,4 +1,4 @@
-"""Describe the devices for which plans can be computed (experiments/machines.yaml), and find those of this node."""
+"""Describe the device types in experiments/machines.yaml, and detect this node's devices."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ OF_TENSOR_PEAK = 0.52
 OF_FLOAT32_PEAK = 0.85
 OF_CPU_PEAK = 0.3
 RESNET50_BYTES_A_FLOP = 0.01826
-FLOAT32_TRAFFIC = 1.8  # bytes moved in 32 bits as a multiple of those in 16 bits, as bench/step_cost.py counts them
+FLOAT32_TRAFFIC = 1.8  # memory traffic in 32-bit relative to 16-bit precision, as counted by bench/step_cost.py
 
-# Two facts that are added to the resources that Ray reports for a node.
+# Two entries that are added to the resources that Ray reports for a node.
 GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
 CPU_INFO = Path("/proc/cpuinfo")
@@ -92,7 +92,7 @@ def read_machines() -> dict[str, Machine]:
 def find_machine(name: str, where: str, unlisted: Collection[str] = ()) -> Machine:
     """Return a machine of experiments/machines.yaml; `where` is the setting that names the machine, for errors.
 
-    `unlisted` are further names that the setting accepts, which the error mentions too.
+    `unlisted` contains additional valid names to list in the error.
     """
     document = _read_document()
     known = document_to_dataclass(MachinesFile, document).machines
@@ -104,7 +104,7 @@ def find_machine(name: str, where: str, unlisted: Collection[str] = ()) -> Machi
 
 
 def index_by_device() -> dict[str, Machine]:
-    """Return the machines by the names under which torch knows their devices."""
+    """Return the machines, indexed by the device names that torch reports."""
     machines = {}
     for machine in read_machines().values():
         for device in machine.reported:
@@ -130,7 +130,7 @@ def _check_machines(known: dict[str, Machine], document: YamlDocument) -> None:
         reported.update(machine.reported)
     for name, machine in known.items():
         if "float32" not in machine.peak_tflops:
-            raise document.error(f"machines.{name}.peak_tflops", "has no float32")
+            raise document.error(f"machines.{name}.peak_tflops", "needs an entry for float32")
         if min(*machine.peak_tflops.values(), machine.memory_tb_s) <= 0:
             raise document.error(f"machines.{name}", "peak_tflops and memory_tb_s must be above 0")
         for device in machine.reported:
@@ -149,7 +149,7 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
     from harness.core import devices  # noqa: PLC0415  # imports torch
 
     if torch.version.cuda is None and _ask_for_gpu_names():
-        devices.require_gpu("cuda")  # a torch without CUDA counts no GPUs, so runs would silently use the CPU
+        devices.require_gpu("cuda")  # a CPU-only build of torch sees no GPUs, so runs would silently use the CPU
 
     gpus = []
     for number in range(torch.cuda.device_count()):
@@ -163,8 +163,8 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
 def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
     """Return the facts about a node's GPUs that Ray does not report, given the result of `list_local_gpus`.
 
-    GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
-    the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
+    GPUs report slightly more memory than their data sheet states. The smaller of the two values is used, so that a
+    command makes the same choice as its plan. For the low-memory variant of a GPU, the reported value is smaller.
     """
     data_sheet_gb = {device: machine.memory_gb for device, machine in index_by_device().items()}
     memories_gb = []
@@ -210,7 +210,7 @@ def _ask_for_gpu_names() -> list[str] | None:
 
 
 def has_bfloat16_cpu() -> bool:
-    """Return whether this machine's CPU has instructions for bfloat16; without them, it is slower than float32."""
+    """Return whether this CPU has bfloat16 instructions; without them, bfloat16 is slower than float32."""
     if not CPU_INFO.exists():
         return False
     flags = CPU_INFO.read_text().split()

@@ -12,10 +12,10 @@ FAULTY_AFTER_RUNS = 2  # one run may fail by chance
 
 
 class NodeHealth:
-    """Knows on which nodes runs have failed.
+    """Tracks the nodes on which runs have failed.
 
-    A node is faulty if runs that failed there have finished elsewhere, and none has finished there since. A run with a
-    mistake of its own finishes nowhere, and so says nothing about its nodes.
+    A node is faulty if runs that failed on it have finished elsewhere, and no run has finished on it since. A run with
+    a bug fails everywhere, so it does not count against any node.
     """
 
     def __init__(self) -> None:
@@ -29,7 +29,7 @@ class NodeHealth:
             self._runs_by_node[node].add(key)
 
     def note_progress(self, key: str) -> None:
-        """Let a run that has advanced use all nodes again, so that it need not wait hours for another node."""
+        """Let a run that has made progress use all nodes again, so that it need not wait hours for another node."""
         self._nodes_by_run.pop(key, None)
 
     def note_success(self, key: str, nodes: Iterable[str]) -> None:

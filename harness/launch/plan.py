@@ -1,6 +1,6 @@
 """List every run of a set of tables once, with its state; a plan adds what each run costs.
 
-Costs may have to be counted by executing a person's encoder, so whatever only shows results uses `list_runs`.
+Estimating costs may run a custom encoder's code, so commands that only show results use `list_runs`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ RunStatus = Literal[
     "done", "diverged", "stopped", "failed", "running", "interrupted", "outdated", "missing", "unreadable"
 ]
 ENDED_STATUSES = (*FINISHED_STATES, "stopped")  # of runs that need no more work
-# Shorter pretrainings follow each other directly, because a change between kinds of runs may need new processes.
+# Shorter pretraining runs are scheduled back to back, because switching to another kind of run may need new processes.
 LONG_PRETRAINING_HOURS = 0.25
 
 
@@ -45,14 +45,14 @@ class NeededRun:
     """A run that some tables need.
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
-    changed_files: the files that have changed since they computed a finished run.
-    row_name: if the first cell belongs to a sweep or a custom row, what its table calls it, such as `τ base 0.9`.
-    paper_name: if a paper has the first cell, what it is called there.
+    changed_files: for a finished run, the source files that have changed since it ran.
+    row_name: the display name of the first cell if it belongs to a sweep or a custom row, such as `τ base 0.9`.
+    paper_name: the name of the first cell in its paper, if any.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
-    swept: the values that its first cell has for the settings that a sweep varies.
-    rivals: in a search that stops poor trials early, the name of the trials with which the run's trial is compared.
-    only_rescores: whether the run is an outdated pretraining whose classifier only has to be scored again.
-    snapshot_epochs: the epochs after which a pretraining run keeps its encoder; None if no table says anything.
+    swept: the first cell's values of the swept settings.
+    rivals: in a search with early stopping, the name of the group of trials with which this run is compared.
+    only_rescores: whether this is an outdated pretraining run that only needs its classifier re-evaluated.
+    snapshot_epochs: the epochs after which a pretraining run saves its encoder; None if no table sets them.
     """
 
     key: str
@@ -84,7 +84,7 @@ class NeededRun:
 
     @property
     def is_missing(self) -> bool:
-        """Return whether the run has to be executed; if its record is unreadable, the user has to look at it first."""
+        """Return whether the run is still to do. A run with an unreadable record is not: the user must check it."""
         return not self.finished and self.status != "unreadable"
 
     @property
@@ -92,7 +92,7 @@ class NeededRun:
         return {name.partition(":")[0].removeprefix("table") for name in self.cells}
 
     def estimate_cost(self, specs: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
-        """Return what it costs to execute the run; `specs` has the specs of all runs and encoders in its plan."""
+        """Return the run's cost; `specs` has the specs of all runs and encoders in its plan."""
         if self.only_rescores:
             return estimate_rescoring_cost(self.spec, speeds)
         cost = estimate_cost(self.spec, specs, speeds)
@@ -143,7 +143,7 @@ class Plan:
 
     @property
     def missing(self) -> tuple[PlannedRun, ...]:
-        """Return the runs that the driver has to execute."""
+        """Return the runs that the driver has to launch."""
         return tuple(run for run in self.runs if run.is_missing)
 
     @property
@@ -158,7 +158,7 @@ class Plan:
         return _collect_specs(self.expansions, self.runs)
 
     def list_full_size_runs(self) -> list[PlannedRun]:
-        """Return the missing runs whose networks no profile shrinks: `values: recipe`, complete recipes, imports."""
+        """Return the missing runs that no profile scales down: `values: recipe`, complete recipes and imports."""
         keys = set[str]()
         for expansion in self.expansions:
             for replicate in expansion.replicates:
@@ -201,7 +201,7 @@ class Plan:
         return replace(self, runs=tuple(run for run in self.runs if run.key not in left_out))
 
     def without_rescoring(self) -> Plan:
-        """Return the plan in which a pretraining counts as done if its classifier only has to be scored again."""
+        """Return a plan in which pretraining runs that only need their classifier re-evaluated count as done."""
         if not any(run.only_rescores for run in self.runs):
             return self
 
@@ -212,7 +212,7 @@ class Plan:
         return replace(self, runs=tuple(count_as_done(run) if run.only_rescores else run for run in self.runs))
 
     def all_pretrainings_wait_for(self, datasets: Collection[str]) -> bool:
-        """Return whether the plan has pretrainings, and all of them are unfinished and use one of these datasets."""
+        """Return whether there are pretraining runs, and all of them are unfinished and use one of these datasets."""
         pretrainings = {run.key for run in self.runs if run.spec.is_pretraining}
         waiting = {run.key for run in self.missing if run.dataset in datasets}
         return bool(pretrainings) and pretrainings <= waiting
@@ -227,7 +227,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
 
 
 def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[NeededRun]:
-    """Return the runs of several tables seed by seed, so that a whole table exists early, and pretrainings first."""
+    """List the runs seed by seed, so that a complete table exists early; within a seed, pretraining comes first."""
     specs: dict[str, RunSpec] = {}
     for expansion in expansions:
         specs |= expansion.runs()
@@ -236,7 +236,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
     needed = []
     for key, spec in specs.items():
         names = {_name_rivals(table, one) for table, one in uses[key]}
-        rivals = names.pop() if len(names) == 1 else ""  # a run that anything else needs is trained to its end
+        rivals = names.pop() if len(names) == 1 else ""  # a run that is also needed elsewhere is never stopped early
         status, record = reader.read(key, spec, rivals)
         changed_files: tuple[str, ...] = ()
         if record is not None and status in FINISHED_STATES:
@@ -262,7 +262,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
 
 
 def _find_uses(expansions: Sequence[ExpandedTable]) -> dict[str, list[tuple[ExpandedTable, CellReplicate]]]:
-    """Return for each key the seeds of cells that need it, with their tables."""
+    """Map each run key to the (table, replicate) pairs that need the run."""
     uses = defaultdict(list)
     for expansion in expansions:
         for replicate in expansion.replicates:
@@ -280,7 +280,7 @@ def _merge_snapshot_epochs(spec: RunSpec, tables: Sequence[ExpandedTable]) -> tu
 
 
 def _name_rivals(expansion: ExpandedTable, replicate: CellReplicate) -> str:
-    """Return the name of the trials among which a cell may be stopped early: one method's, in one search."""
+    """Return the name of a cell's early stopping group: the trials of one method in one search."""
     cell = expansion.declared[replicate.cell]
     return f"{expansion.name}:{cell.row}:{replicate.seed}" if expansion.stops_early and cell.trial else ""
 
@@ -293,9 +293,9 @@ def _collect_specs(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun
 
 
 def _probe_long_pretrainings_at_once(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
-    """Move the linear probes of the first seed behind their pretrainings, if these are long.
+    """Schedule the first seed's linear probes directly after their pretraining runs, if those runs are long.
 
-    If all evaluations followed their encoders, those on few GPUs would keep the next pretraining waiting.
+    Doing this for all evaluations would let runs on a few GPUs delay the next pretraining run.
     """
     places = {run.key: place for place, run in enumerate(runs)}
     long_places = {run.key: places[run.key] for run in runs if run.cost.device_hours >= LONG_PRETRAINING_HOURS}
@@ -314,10 +314,10 @@ def read_status(
     """Return the state of a run; `is_free(folder)` says whether no process works on the run in `folder`.
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
-    process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
+    process holds its lease; it can resume from its last checkpoint. If a pretraining run has diverged, its evaluations
     count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
-    changed or are gone, or if its classifier has to be scored again. A pretraining and its evaluations are `stopped`
-    only among the `rivals` to which it has lost.
+    changed or are missing, or if its classifier must be re-evaluated. A pretraining run and its evaluations count as
+    `stopped` only within the group of trials (`rivals`) in which the run was stopped early.
     """
     status, _ = _StatusReader(runs, is_free).read(key, spec, rivals)
     return status
@@ -333,7 +333,7 @@ class _StatusReader:
         self._check = InputCheck(self._read_record, runs.datasets)
 
     def read(self, key: str, spec: Spec, rivals: str) -> tuple[RunStatus, Record | None]:
-        """Return the state of a run, and the record from which it was read; None if this record no longer counts."""
+        """Return a run's status and record; the record is None if it is no longer valid."""
         try:
             record = self._read_record(key)
             is_outdated = record is not None and self._check.is_outdated(record)
@@ -353,7 +353,7 @@ class _StatusReader:
         return status, record
 
     def _find_early_end(self, key: str, spec: Spec, rivals: str) -> RunStatus | None:
-        """Return `diverged` or `stopped` if the pretraining that a run is or evaluates has ended so."""
+        """Return `diverged` or `stopped` if this run, or the pretraining run that it evaluates, ended that way."""
         record = self._read_record(find_encoder_key(spec) or key)
         if record is None or self._check.is_outdated(record):
             return None
@@ -367,10 +367,11 @@ def total_device_hours(runs: Iterable[PlannedRun]) -> float:
 
 
 def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
-    """Retire the best candidate of each missing choice if its network is gone; return the keys of these candidates.
+    """Retire the best candidate of each pending selection if its weights are gone; return the retired keys.
 
-    A choice deletes the networks that it has not chosen, but a later choice among fewer candidates may need one. The
-    earlier choice is not retired: it counts again if the candidate is trained to the same weights.
+    A selection run (`ChoiceSpec`) deletes the weights of the losing candidates, but a later selection among fewer
+    candidates may need them. The earlier selection is not retired: it is valid again if retraining reproduces the
+    weights.
     """
     retired = []
     for run in plan.missing:
@@ -383,6 +384,6 @@ def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
             continue
         best = max(scored, key=lambda record: max(record.results.values()))  # it has only a validation score
         if not shared_path_exists(runs.attempt_folder(best.key) / NETWORK_FILE):
-            runs.write(replace(best, state="retired", error="its network was deleted, and another choice needs it"))
+            runs.write(replace(best, state="retired", error="another selection run needs its deleted weights"))
             retired.append(best.key)
     return retired

@@ -1,4 +1,4 @@
-"""Show how far runs have come. Each run writes this to its folder, so it does not matter which process executes it."""
+"""Display the progress of runs. Each run writes its progress to its folder, so any process can read it."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.records import RunsFolder
 
 POLL_INTERVAL_S = 1.0
-RUNS_PER_SECOND = 8  # the most that are read, because storage that many machines share is easily overloaded
-# A log gets a summary after a twentieth of the elapsed time, within these limits, with a row for a few runs.
+RUNS_PER_SECOND = 8  # limits reads of progress files, because shared storage is easily overloaded
+# In a log, the interval between summaries is 5 % of the elapsed time, within these limits.
 MIN_SUMMARY_S = 20.0
 MAX_SUMMARY_S = 600.0
 RUNS_IN_SUMMARY = 2
 LOG_COLUMNS = 100
-# A long title gives way to so many characters of the remark after it, but keeps a length of its own.
+# Long titles are shortened, down to MIN_TITLE_COLUMNS, to leave REMARK_COLUMNS for the remark that follows.
 REMARK_COLUMNS = 20
 MIN_TITLE_COLUMNS = 32
-# After `on_result`, there is a pause of so many times its duration, so that it needs at most 2 % of a core.
+# After calling `on_result`, wait this multiple of the call's duration, so that it uses at most 2 % of a core.
 PAUSE_FACTOR = 50
 MIN_PAUSE_S = 10.0
-# The speed counts as known MIN_WATCHED_S after the first progress, if MIN_FRACTION of the work has been done since. A
-# sweep of days needs hours for that, so LONG_WATCHED_S is always enough.
+# The remaining time is shown after observing MIN_WATCHED_S of progress and MIN_FRACTION of the work. In a sweep that
+# lasts days, that fraction takes hours, so the time is also shown after LONG_WATCHED_S.
 MIN_WATCHED_S = 20.0
 MIN_FRACTION = 0.05
 LONG_WATCHED_S = 900.0
 
 
 def run_title(run: NeededRun) -> str:
-    """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
+    """Return a title such as `pretrain table5b:byol seed 0`, with `(+N)` if N other cells share the run."""
     more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
     cell = run.cells[0]
     if run.row_name:
@@ -55,18 +55,18 @@ def run_title(run: NeededRun) -> str:
 
 
 def _label_run(run: NeededRun) -> str:
-    """Return the title of a run for a line of progress, which is only read, and so needs no address."""
+    """Return a run's title for progress output, which prefers the row's display name to the cell id."""
     return run_title(replace(run, row_name=run.row_name or run.paper_name))
 
 
 def name_runs(runs: Sequence[NeededRun]) -> str:
-    """Return the titles of the first three runs, and the number of the others; empty if there are no runs."""
+    """Return the first three titles and a count of the remaining runs; an empty string if there are no runs."""
     more = f" and {len(runs) - 3} more" if len(runs) > 3 else ""
     return ", ".join(map(run_title, runs[:3])) + more
 
 
 def describe_notes(notes: Iterable[tuple[NeededRun, str]]) -> list[str]:
-    """Return one line for each different note, which names the runs that have it."""
+    """Return one line per distinct note, prefixed with the runs to which it applies."""
     runs_by_note: dict[str, dict[str, NeededRun]] = {}
     for run, note in notes:
         runs_by_note.setdefault(note, {})[run.key] = run
@@ -89,7 +89,7 @@ class RunSnapshot:
     run: NeededRun
     status: str
     progress: RunProgress | None
-    divergence: str = ""  # at which update the run has diverged
+    divergence: str = ""  # the message that gives the step at which the run diverged
 
     @property
     def fraction_done(self) -> float:
@@ -101,7 +101,7 @@ class RunSnapshot:
 
     @property
     def eta_s(self) -> float | None:
-        """Return the seconds that the run still needs; None until its speed is known."""
+        """Return the run's remaining seconds; None until its speed is known."""
         if self.progress and self.progress.share is not None:
             return self.progress.left_s
         if self.progress is None or not self.progress.steady_updates_per_s:
@@ -110,7 +110,7 @@ class RunSnapshot:
 
     @property
     def diagnosis(self) -> Diagnosis | None:
-        """Return whether a pretraining is learning; None for other runs, and if its progress does not count."""
+        """Return whether a pretraining run is learning; None for other runs, or if the progress is stale."""
         if self.status == "diverged" and self.run.spec.is_pretraining:
             return Diagnosis("diverged")
         if self.progress and self.status in ("running", "done"):
@@ -119,7 +119,7 @@ class RunSnapshot:
 
     @property
     def phase(self) -> str | None:
-        """Return at which images a running evaluation is, such as `features of train: 512 of 2,525 images`."""
+        """Return the current phase of an evaluation run, such as `features of train: 512 of 2,525 images`."""
         if self.status != "running" or self.progress is None or self.progress.phase is None:
             return None
         phase = self.progress.phase
@@ -147,25 +147,25 @@ class RunSnapshot:
 
 
 def _read_divergence(runs: RunsFolder, key: str, status: str) -> str:
-    """Return what a run's record says about its divergence; empty if it has none, or only its pretraining has."""
+    """Return the divergence message in a run's record; empty unless this run itself diverged."""
     if status != "diverged":
         return ""
-    record = runs.read_all([key]).get(key)  # the command warns of an unreadable one when it reads the results
+    record = runs.read_all([key]).get(key)  # unreadable records are reported later, when the results are read
     if record is None or record.state != "diverged":
         return ""
     return escape_controls(record.error or "")
 
 
 def read_snapshot(run: NeededRun, runs: RunsFolder) -> RunSnapshot:
-    """Return how far a run has come that was just listed."""
+    """Return the current progress of a run whose status was just read."""
     progress = read_progress(runs.attempt_folder(run.key))
     return RunSnapshot(run, run.status, progress, _read_divergence(runs, run.key, run.status))
 
 
 class RemainingTime:
-    """Predicts the end from the speed at which the work advances, but not before this speed is known.
+    """Estimates the remaining time from the observed rate of progress.
 
-    The speed is that of the later half of the time since the first progress, so that the start does not count.
+    The rate is measured over the second half of the time since the first progress, to exclude start-up costs.
     """
 
     def __init__(self, hours_before: float) -> None:
@@ -174,7 +174,7 @@ class RemainingTime:
         self._recent: deque[tuple[float, float]] = deque()
 
     def predict_s(self, hours_done: float, hours_left: float, elapsed_s: float) -> float | None:
-        """Take note of the work in planned device-hours, and return the seconds that are left, if they are known."""
+        """Record the progress in planned device-hours, and return the remaining seconds if they are known."""
         if self._first is None:
             if hours_done <= self._hours_before:
                 return None
@@ -193,7 +193,7 @@ class RemainingTime:
 
 
 def _format_row(snapshot: RunSnapshot, columns: int) -> str:
-    """Return a running run in columns, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
+    """Format an active run as a row, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
     loss = ""
     remark = snapshot.phase or ""
     if snapshot.progress is None:
@@ -209,7 +209,7 @@ def _format_row(snapshot: RunSnapshot, columns: int) -> str:
 
 
 def _shorten_title(run: NeededRun, columns: int) -> str:
-    """Return a title that fits; it loses its middle, because the titles of a sweep differ at their ends."""
+    """Shorten a title by cutting out its middle, because the titles in a sweep differ at the end."""
     title = _label_run(run)
     if len(title) <= columns:
         return title
@@ -218,10 +218,10 @@ def _shorten_title(run: NeededRun, columns: int) -> str:
 
 
 class Progress:
-    """Shows the runs of a queue from a thread, inside a `with` block.
+    """A context manager that displays the progress of a queue from a background thread.
 
-    A terminal gets a row for each running run, redrawn every second. A log gets a line for each run that ends, and a
-    summary now and then. While there are new results and further runs, `on_result` is called now and then.
+    A terminal shows one row per active run, redrawn every second. A log gets one line per finished run and a periodic
+    summary. While runs remain, `on_result` is called periodically if there are new results.
     """
 
     def __init__(
@@ -275,9 +275,9 @@ class Progress:
 
     def _read(self, run: NeededRun, status: str) -> RunSnapshot:
         progress = self._snapshots[run.key].progress
-        with suppress(OSError):  # shared storage fails now and then
+        with suppress(OSError):  # shared storage can fail temporarily
             folder = self._queue.runs.attempt_folder(run.key)
-            if status != "running" or not attempt_seems_over(folder):  # or else its next attempt has not yet begun
+            if status != "running" or not attempt_seems_over(folder):  # otherwise the next attempt has not started yet
                 progress = read_progress(folder)
         divergence = _read_divergence(self._queue.runs, run.key, status)
         self._snapshots[run.key] = RunSnapshot(run, status, progress, divergence)
@@ -288,7 +288,7 @@ class Progress:
         return [self._read(run, "running") for run in self._queue.plan.runs if run.key in keys]
 
     def _say_ends(self) -> None:
-        """Name the runs that have ended since the last call; on a terminal, only those that have not ended well."""
+        """Print the runs that have ended since the last call; on a terminal, omit the successful runs."""
         for key, status in dict(self._queue.ended).items():
             if key in self._said_ends:
                 continue
@@ -297,18 +297,18 @@ class Progress:
             snapshot = self._read(run, status)
             if not run.spec.is_candidate:
                 self._has_new_result = True
-            if snapshot.progress is None and status != "failed" and not snapshot.divergence:  # it was never executed
+            if snapshot.progress is None and status != "failed" and not snapshot.divergence:  # the run never started
                 continue
             has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
             word = "collapsed" if has_collapsed else status
             if word != "done" or not self._redraws:
-                progress = None if run.only_rescores else snapshot.progress  # that of the training long ago
+                progress = None if run.only_rescores else snapshot.progress  # would show the original training time
                 spent = f" in {format_duration(progress.spent_s)}" if progress else ""
                 reason = f": {snapshot.divergence}" if snapshot.divergence else ""
                 self._say(f"{word}: {_label_run(run)}{spent}{reason}")
 
     def _say_notes(self, running: list[RunSnapshot]) -> None:
-        """Say each note of the runs once, however many have it."""
+        """Print each note once, even if several runs report it."""
         notes = []
         for snapshot in running:
             if snapshot.progress:
@@ -328,11 +328,11 @@ class Progress:
         return done, left
 
     def _describe(self, running: list[RunSnapshot]) -> list[str]:
-        """Return a line on all runs, and a row for each running one; none is wider than the terminal."""
+        """Return a summary line and one row per active run, truncated to the terminal width."""
         elapsed_s = time.monotonic() - self._started
         remaining_s = self._remaining.predict_s(*self._count_hours(), elapsed_s)
         own_ends_s = [snapshot.eta_s for snapshot in running if snapshot.eta_s is not None]
-        if own_ends_s and len(own_ends_s) == len(self._queue.left):  # the last runs know their ends best
+        if own_ends_s and len(own_ends_s) == len(self._queue.left):  # no run is queued, so use the per-run ETAs
             remaining_s = max(own_ends_s)
         statuses = [snapshot.status for snapshot in self._snapshots.values()]
         summary = f"{count_runs(statuses)} in {format_duration(elapsed_s)}"
@@ -348,7 +348,7 @@ class Progress:
         if now - self._summarized_at < interval_s:
             return
         self._summarized_at = now
-        if lines[1:] != self._last_rows:  # as long as a run waits in pdb, nothing disturbs the prompt
+        if lines[1:] != self._last_rows:  # stay silent while a run is paused in pdb
             self._last_rows = lines[1:]
             for line in lines[: 1 + RUNS_IN_SUMMARY]:
                 self._say(line)
@@ -360,8 +360,8 @@ class Progress:
         self._has_new_result = False
         try:
             self._on_result()
-        except Exception as error:  # days of training must not end because of a preliminary table
-            line = f"the results so far could not be reported ({describe_error(error)}); the runs continue"
+        except Exception as error:  # a failed preliminary report must not end days of training
+            line = f"could not report the preliminary results ({describe_error(error)}); the runs continue"
             if line not in self._said_notes:
                 self._said_notes.add(line)
                 self._say(line)

@@ -1,4 +1,4 @@
-"""Keep the missing runs of a plan in their order, and know which of them can start; this needs no Ray."""
+"""Queue the missing runs of a plan in order, and track which can start. This module does not use Ray."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import end_dead_attempt, end_idle_run
 from harness.tracking.records import RecordError, RunsFolder
 
-POLL_INTERVAL_S = 2.0  # between two looks at a run on which another process works
-RUNS_PER_POLL = 20  # more such runs are looked at less often, to spare the shared storage
+POLL_INTERVAL_S = 2.0  # for polling a run that another process is working on
+RUNS_PER_POLL = 20  # with more runs than this, poll less often to limit the load on shared storage
 
 
 class RunQueue:
-    """The runs that a command has to execute. Another command may work on the same runs at the same time.
+    """The runs that a command has to launch. Another command may work on the same runs at the same time.
 
-    A run is taken, and then either ends or is put back. It is ready once all runs that it needs have ended.
+    A run is taken, and then either ends or is put back. It is ready once all its dependencies have ended.
 
     Attributes:
         left: the runs that have not ended, by key, in the order of the plan.
-        ended: the last status of the others, by key; `skipped` if a run that they need has failed.
+        ended: the final status of each ended run, by key; `skipped` if a dependency has failed.
         errors: why each failed run has failed, by key.
         begun: the keys of all runs that were ever taken.
 
@@ -38,17 +38,17 @@ class RunQueue:
         self.errors: dict[str, str] = {}
         self.begun = set() if begun is None else begun
         self._taken: set[str] = set()
-        self._busy_until: dict[str, float] = {}  # when to look again at each run on which another process works
+        self._busy_until: dict[str, float] = {}  # the next polling time of each run that another process holds
         for run in plan.runs:
             if run.key not in self.left:
                 self._end_dependents(run, run.status)
 
     def list_taken(self) -> list[str]:
-        """Return the keys of the runs on which this command works; any thread may ask."""
+        """Return the keys of the runs that this command is working on. Thread-safe."""
         return list(self._taken)
 
     def list_running(self) -> list[str]:
-        """Return the keys of the runs on which this or another command works; any thread may ask."""
+        """Return the keys of the runs that this or another command is working on. Thread-safe."""
         return [*self.list_taken(), *self._busy_until.copy()]
 
     def list_ready(self) -> Iterator[PlannedRun]:
@@ -64,7 +64,7 @@ class RunQueue:
                 yield run
 
     def take(self, run: PlannedRun) -> list[PlannedRun]:
-        """Return a ready run and its companions, which are trained on the same features; nothing if it is not free."""
+        """Take a ready run and its companions, which train on the same features; empty if the run is unavailable."""
         if not self._is_free(run):
             return []
         group = [run]
@@ -82,7 +82,7 @@ class RunQueue:
         self._taken.discard(run.key)
 
     def end(self, run: PlannedRun, status: str) -> None:
-        """Remove a run, and with it the runs that cannot be executed after this outcome."""
+        """Remove a run from the queue, along with any dependent runs that this outcome rules out."""
         self.ended[run.key] = status
         del self.left[run.key]
         self._taken.discard(run.key)
@@ -90,7 +90,7 @@ class RunQueue:
         self._end_dependents(run, status)
 
     def fail(self, run: PlannedRun, error: str) -> None:
-        """Give a run up, and say so in its record, which a process that has died could not do."""
+        """Mark a run as failed, also in its record, because a crashed worker cannot do so."""
         with suppress(OSError, RecordError):  # the command still reports the failure
             end_idle_run(self.runs, run.key, "failed", error)
         self.errors[run.key] = error
@@ -99,18 +99,18 @@ class RunQueue:
     def find_checkpoint(self, run: PlannedRun) -> int:
         """Return the step of a run's last checkpoint, or 0 if it has none."""
         steps = []
-        with suppress(OSError):  # shared storage fails now and then
+        with suppress(OSError):  # shared storage can fail temporarily
             folder = self.runs.attempt_folder(run.key)
             steps = [path.stem.removeprefix("checkpoint-") for path in folder.glob("checkpoints/checkpoint-*.pt")]
         return max((int(step) for step in steps if step.isdecimal()), default=0)
 
     def log_failure(self, run: PlannedRun, error: str) -> None:
-        """Write the error of an attempt to the run's log, which a process that has died could not do."""
+        """Append an attempt's error to the run's log, because a crashed worker cannot do so."""
         with suppress(OSError), self.runs.log_file(run.key).open("a", encoding="utf-8", errors="replace") as log:
             log.write(f"--- attempt failed: {error}\n")
 
     def _is_free(self, run: PlannedRun) -> bool:
-        """Read the state of a run, and return whether it still has to be executed and no process works on it."""
+        """Read a run's status, and return whether the run is unfinished and no process is working on it."""
         self._busy_until.pop(run.key, None)
         try:
             status = read_status(self.runs, run.key, run.spec, end_dead_attempt, run.rivals)
@@ -118,12 +118,12 @@ class RunQueue:
             if not is_storage_failure(error):  # such as a full disk
                 self.fail(run, describe_error(error))
                 return False
-            status = "running"  # it is asked again, because shared storage fails now and then
+            status = "running"  # poll again later, because shared storage can fail temporarily
         if status == "running":
             pause_s = POLL_INTERVAL_S * max(1, len(self._busy_until) / RUNS_PER_POLL)
             self._busy_until[run.key] = time.monotonic() + pause_s
         elif status == "unreadable":
-            self.fail(run, "its record cannot be read")
+            self.fail(run, "the run's record cannot be read")
         elif status in ENDED_STATUSES:
             self.end(run, status)
         else:
@@ -138,5 +138,5 @@ class RunQueue:
                 continue
             if status not in ENDED_STATUSES:
                 self.end(other, "skipped")
-            elif find_encoder_key(other.spec) == run.key:  # a choice, however, does without a diverged candidate
+            elif find_encoder_key(other.spec) == run.key:  # a selection run, in contrast, ignores a diverged candidate
                 self.end(other, status)

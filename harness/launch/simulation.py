@@ -1,4 +1,4 @@
-"""Simulate how a cluster executes runs, to predict their wall time and their disk space."""
+"""Simulate how a cluster schedules runs, to predict their wall time and their disk space."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from harness.launch.cost import count_passes
 from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun, total_device_hours
 
-# In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.
+# The synchronisation overhead per step, expressed as the number of images that a device processes in that time.
 # With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/benchmarks.md.
 SYNC_OVERHEAD_IMAGES = 20
-# An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
-# With activation checkpointing, an update takes as long as five forward passes.
+# A step takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
+# With activation checkpointing, a step takes as long as five forward passes.
 ACTIVATION_CHECKPOINTING_SLOWDOWN = 5 / 4
 ONE_DEVICE = Resources(workers=1, cpus=1, gpu=1.0)
 
 
 @dataclass(frozen=True)
 class Schedule:
-    """The hours after which each run starts and ends on a cluster, by its key."""
+    """The start and end time of each run on a cluster, in hours, by run key."""
 
     runs: Sequence[PlannedRun]
     gpus: int
@@ -38,22 +38,22 @@ class Schedule:
 
     @property
     def first_table_hours(self) -> float | None:
-        """Return the hours until every run of the first seed has ended; None if there is no such run, or no other."""
+        """Return the hours until the first seed's runs have ended; None if none or all runs belong to that seed."""
         ends = [self.ends[run.key] for run in self.runs if run.seed_position == 0]
         return max(ends) if 0 < len(ends) < len(self.runs) else None
 
     @property
     def busy_fraction(self) -> float:
-        """Return the part of the wall time in which a device works, on average."""
+        """Return the average device utilisation."""
         if not self.wall_hours:
             return 0.0
         return total_device_hours(self.runs) / (self.wall_hours * self.gpus)
 
     @property
     def peak_disk_bytes(self) -> int:
-        """Return the most disk space that the runs need at the same time.
+        """Return the peak disk usage of all runs together.
 
-        The checkpoints of a run exist while it is executed, and the network of a candidate until the best is chosen.
+        A run's checkpoints exist until the run ends. A candidate's weights exist until the best candidate is selected.
         """
         needed_until: dict[str, float] = {}
         for run in self.runs:
@@ -72,15 +72,15 @@ class Schedule:
 def simulate_schedule(
     runs: Sequence[PlannedRun], gpus: int = 1, resources: Mapping[str, Resources] | None = None
 ) -> Schedule:
-    """Simulate how `gpus` devices execute runs; without `resources`, each run takes one device.
+    """Simulate the runs on `gpus` devices; without `resources`, each run takes one device.
 
     A run is ready when all runs on which it depends have ended. The first ready run starts as soon as enough devices
-    are free, and no later one overtakes it. Failures, the borders of nodes, and shared GPUs are left out.
+    are free, and no later run overtakes it. Failures, node boundaries and shared GPUs are not modelled.
     """
     assigned = [resources[run.key] if resources else ONE_DEVICE for run in runs]
     widest = max((one.workers for one in assigned), default=1)
     if widest > gpus:
-        raise ConfigError(f"--gpus {gpus}: each run uses {widest}, set by HARNESS_DEVICES", "give more GPUs")
+        raise ConfigError(f"--gpus {gpus}: HARNESS_DEVICES requests {widest} GPUs per run", "increase --gpus")
 
     keys = {run.key for run in runs}
     waits_for = [keys.intersection(run.spec.needs) for run in runs]
@@ -89,8 +89,8 @@ def simulate_schedule(
         for key in needed:
             followers[key].append(place)
 
-    ready = [place for place, needed in enumerate(waits_for) if not needed]  # a heap of places in `runs`
-    running: list[tuple[float, int]] = []  # a heap of ends and places
+    ready = [place for place, needed in enumerate(waits_for) if not needed]  # a heap of indices in `runs`
+    running: list[tuple[float, int]] = []  # a heap of (end time, index)
     starts: dict[str, float] = {}
     ends: dict[str, float] = {}
     now = 0.0
@@ -117,15 +117,15 @@ def simulate_schedule(
 def predict_run_hours(run: PlannedRun, resources: Resources) -> float:
     """Return how many hours a run takes from its start to its end.
 
-    If several devices share the images of an update, each of them waits for the batch statistics and gradients of the
-    others. Each of them issues at least one pass of every update, which takes the time of its host.
+    In data-parallel training, each device waits for the other devices' batch statistics and gradients. Each device
+    also runs at least one micro-batch per step, so the host overhead is a lower bound.
     """
     cost = run.cost
     workers = resources.workers
     slowdown = ACTIVATION_CHECKPOINTING_SLOWDOWN if resources.recomputes else 1.0
     if workers == 1:
         return cost.device_hours * slowdown
-    # a measured speed, or that of a CPU, is not split into its parts
+    # measured speeds and CPU speeds are not broken down into compute and loader time
     busy_hours = max(cost.compute_hours, cost.loader_hours) or cost.device_hours
     images = (run.spec.global_batch_size or math.inf) / workers
     host_hours = cost.host_hours / min(workers, count_passes(run.spec))

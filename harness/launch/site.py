@@ -16,18 +16,17 @@ MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 
 @dataclass(frozen=True, kw_only=True)
 class Site:
-    """The settings of this site, with default values for those that were not set.
+    """The settings of this site, with defaults filled in.
 
-    home: the folder that contains the runs and the local MLflow database.
+    home: the results directory, which contains the runs and the local MLflow database.
     data: the folder that contains the prepared datasets.
-    devices: the number of processes that share a pretraining; None to choose it by the run's memory and the cluster's
-        GPUs.
-    threads: the number of CPU threads of each worker; None to choose it by the number of cores for each GPU.
+    devices: the number of processes per pretraining run; None to derive it from the run's memory and the cluster.
+    threads: the number of CPU threads per worker; None to derive it from the number of cores per GPU.
     gpu_share: the fraction of a GPU for each run with one worker; None for a whole GPU.
     compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
-    scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
+    scratch: the folder on each node's local disk to which datasets are copied; an empty string if none is set.
     experiments: the folder that contains custom experiments, which `harness sweep` has written.
-    sbatch, launcher: the options of SLURM jobs, and what stands before each of their programs (docs/cluster.md).
+    sbatch, launcher: the options of SLURM jobs, and the prefix for each program in a job (docs/cluster.md).
     """
 
     home: Path
@@ -49,12 +48,12 @@ class Site:
 
     @property
     def is_local(self) -> bool:
-        """Return whether runs are executed on this machine, and not by an existing Ray cluster."""
+        """Return whether runs use this machine rather than an existing Ray cluster."""
         return self.ray_address in (None, "local")
 
     @property
     def smoke_test(self) -> Site:
-        """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
+        """Return the settings for smoke tests: the same cluster and data, but another HARNESS_HOME."""
         home = self.home / SMOKE_TEST_FOLDER
         return replace(self, home=home, tracking_uri=_local_tracking_uri(home))
 
@@ -65,7 +64,7 @@ class Site:
 
 
 def read_site() -> Site:
-    """Read each setting from the environment, from the file of the site, or else from the defaults."""
+    """Read each setting from the environment, from the site file, or else from the defaults."""
     values = read_site_settings()
     home = home_folder()
     return Site(
@@ -85,8 +84,8 @@ def read_site() -> Site:
 
 def check_site_writable(site: Site) -> None:
     """Raise ConfigError if results cannot be written, so that the user learns this before hours of training."""
-    _check_folder_writable(site.home, f"HARNESS_HOME={site.home}", "name another folder")
-    _check_folder_writable(site.data, f"HARNESS_DATA={site.data}", "name another folder")
+    _check_folder_writable(site.home, f"HARNESS_HOME={site.home}", "set it to another folder")
+    _check_folder_writable(site.data, f"HARNESS_DATA={site.data}", "set it to another folder")
 
 
 def check_tables_writable(folder: Path) -> None:
@@ -101,7 +100,7 @@ def _check_folder_writable(folder: Path, shown_as: str, remedy: str) -> None:
         probe.touch()
         probe.unlink()
     except OSError as error:
-        raise ConfigError(f"{shown_as} cannot be written ({error.strerror}); {remedy}") from None
+        raise ConfigError(f"{shown_as} is not writable ({error.strerror}); {remedy}") from None
 
 
 def _optional_text(setting: SiteSetting | None) -> str | None:
@@ -111,8 +110,8 @@ def _optional_text(setting: SiteSetting | None) -> str | None:
 def _local_tracking_uri(home: Path) -> str:
     """Return the address of the local MLflow database."""
     if "?" in str(home):
-        problem = "contains a question mark, which would end the address of MLflow's database"
-        raise ConfigError(f"{home} {problem}; name another folder with HARNESS_HOME")
+        problem = "contains a question mark, which is not allowed in the URI of the MLflow database"
+        raise ConfigError(f"{home} {problem}; set HARNESS_HOME to another folder")
     return f"sqlite:///{home / 'mlflow.db'}"
 
 
@@ -128,14 +127,14 @@ def _parse_count(setting: SiteSetting | None) -> int | None:
     if setting is None:
         return None
     if not setting.text.isdecimal() or int(setting.text) < 1:
-        raise setting.error("must be a whole number of at least 1")
+        raise setting.error("must be an integer of at least 1")
     return int(setting.text)
 
 
 def _parse_gpu_share(setting: SiteSetting | None) -> float | None:
     if setting is None:
         return None
-    problem = f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs on each GPU"
+    problem = f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs per GPU"
     try:
         share = float(setting.text)
     except ValueError:

@@ -25,7 +25,7 @@ JOB_SCRIPT = "cluster/slurm/job.sbatch"
 REQUEUE_VARIABLE = "HARNESS_REQUEUE_FILE"  # set by the job script, which requeues the job once this file exists
 JOIN_TIMEOUT_S = 300.0  # loading Python from shared storage on many nodes at once can take minutes
 
-# sbatch refuses two options of one group
+# the options within each group are mutually exclusive in sbatch
 GPU_OPTIONS = ("gpus", "gpus-per-node", "gres")
 CORE_OPTIONS = ("cpus-per-task", "cpus-per-gpu")
 MEMORY_OPTIONS = ("mem", "mem-per-gpu", "mem-per-cpu")
@@ -37,9 +37,9 @@ class Job:
     """A job that has not been submitted yet.
 
     Attributes:
-        options: The value of each option of sbatch, by its name without dashes; that of a switch is empty.
-        environment: The variables of the job.
-        names_gpus: Whether the site or the command says how many GPUs the job gets, even if it is none.
+        options: The sbatch options, by name without the leading dashes; flags have an empty value.
+        environment: The environment variables of the job.
+        names_gpus: Whether the site or the command says how many GPUs the job gets, even if the number is 0.
 
     """
 
@@ -59,7 +59,7 @@ class Job:
         return self.options.get("output", "slurm-%j.out").replace("%j", number)
 
     def submit(self, words: Sequence[str]) -> str:
-        """Queue `harness` with these arguments, and return the job's number; raise ConfigError if SLURM refuses."""
+        """Queue `harness` with these arguments, and return the job id; raise ConfigError if SLURM refuses."""
         script = str(project_root() / JOB_SCRIPT)
         command = ["sbatch", "--parsable", "--export=ALL", *self.flags, script, "harness", *words]
         answer = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
@@ -72,13 +72,13 @@ class Job:
 
 
 def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Job:
-    """Return a job with the options of the site and the typed ones; the typed option `sbatch` holds further ones."""
+    """Return a job with the site's options and the overrides; the override `sbatch` holds additional options."""
     if number := os.environ.get("SLURM_JOB_ID"):
-        raise ConfigError(f"--submit: this is already the SLURM job {number}", "submit from a login node")
+        raise ConfigError(f"--submit: already running inside SLURM job {number}", "submit from a login node")
     if shutil.which("sbatch") is None:
-        raise ConfigError("--submit: there is no sbatch here", "use a login node of a SLURM cluster")
+        raise ConfigError("--submit: sbatch was not found", "use a login node of a SLURM cluster")
 
-    of_site = _parse_options(site.sbatch or "", "`sbatch` of the site")
+    of_site = _parse_options(site.sbatch or "", "`sbatch` in the site settings")
     named = dict(overrides)
     further = _parse_options(named.pop("sbatch", ""), "--sbatch")
     options = choose_options(of_site, further | named, uses_gpus)
@@ -103,7 +103,7 @@ def _parse_options(text: str, origin: str) -> dict[str, str]:
     options = {}
     for word in words:
         if not word.startswith("--"):
-            raise ConfigError(f"{origin}: {word} is no long option of sbatch", "write each like --nodes=2")
+            raise ConfigError(f"{origin}: {word} is not a long sbatch option", "use the form --nodes=2")
         name, _, value = word.removeprefix("--").partition("=")
         options[name] = value
     return options
@@ -128,7 +128,7 @@ def choose_options(of_site: Mapping[str, str], overrides: Mapping[str, str], use
 
 
 def _override_options(options: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
-    """Apply changes, and leave out the earlier options that would contradict them."""
+    """Apply changes, and drop earlier options that conflict with them."""
     contradicted: set[str] = set()
     for group in (GPU_OPTIONS, CORE_OPTIONS, MEMORY_OPTIONS):
         if any(name in changes for name in group):
@@ -151,7 +151,7 @@ def count_gpus(options: Mapping[str, str]) -> int | None:
 
 
 def find_gpu_type(options: Mapping[str, str]) -> str | None:
-    """Return the type of a job's GPUs; None if it names none, or one for which no plan can be made."""
+    """Return a job's GPU type; None if it is unspecified or not listed in machines.yaml."""
     name = _read_gpu_request(options).rpartition(":")[0].lower()
     return name if name in read_machines() else None
 
@@ -165,7 +165,7 @@ def _read_gpu_request(options: Mapping[str, str]) -> str:
 
 
 def request_requeue() -> bool:
-    """Send this SLURM job back into the queue, because no node can join it; return False outside a job."""
+    """Request that this SLURM job be requeued, because new nodes cannot join it; return False outside a job."""
     file = os.environ.get(REQUEUE_VARIABLE)
     if not file:
         return False
@@ -179,7 +179,7 @@ def is_job_short_of_nodes(alive: int) -> bool:
 
 
 def wait_for_nodes(wanted: int) -> None:
-    """Wait until the nodes have joined Ray or the time is up, and print what they offer; exit if there is no head."""
+    """Wait for the nodes to join Ray, up to a timeout, and print their resources; exit if the head never starts."""
     import ray  # noqa: PLC0415  # takes seconds, and submitting needs no Ray
 
     address = os.environ["RAY_ADDRESS"]

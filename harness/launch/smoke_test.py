@@ -1,4 +1,4 @@
-"""Execute the short runs of a rehearsal differently from full ones, and predict how long they take."""
+"""Configure the short runs of a smoke test, and estimate how long they take."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from harness.launch.site import Site
 from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.pretraining import SMOKE_TEST_EPOCHS
 
-# The least and the most minutes in which a run on GPUs starts its processes and compiles. Predicted, not measured.
+# The range of minutes that a GPU run needs for start-up and compilation. Estimated, not measured.
 START_MINUTES = (2, 4)
-RANK_TIMEOUT_S = 300.0  # for a process that does not answer; full runs wait longer
+RANK_TIMEOUT_S = 300.0  # for an unresponsive rank; full runs wait longer
 
 
 @dataclass(frozen=True)
 class FullRuns:
-    """The full runs that a rehearsal tries in short versions."""
+    """The full runs that a smoke test runs in shortened form."""
 
     plan: Plan
     full_run_keys: Mapping[str, str]  # by the key of the short run
 
     def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
-        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
+        """Give each short run the resources of its full run, treating finished full runs as not yet started."""
         plan = self.plan.without_rescoring()
         unstarted = tuple(replace(run, status="missing") for run in plan.runs)
         of_full_runs = predict_resources(replace(plan, runs=unstarted), site, gpus)
@@ -35,7 +35,7 @@ class FullRuns:
 
 
 def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext:
-    """Return the settings with which the short runs are executed."""
+    """Return the run context for the short runs."""
     return replace(
         context,
         smoke_test=True,
@@ -47,9 +47,9 @@ def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext
 
 
 def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
-    """Return for each training, by its key, how many images of its dataset the trainings before it take.
+    """Return, by run key, how many images of a training run's dataset the preceding runs read.
 
-    A training skips these images, because they may be in the memory of its node, which would hide slow storage.
+    Each run skips these images, because they may be in the node's page cache, which would hide slow storage.
     """
     taken = Counter[str]()
     starts = {}
@@ -61,12 +61,12 @@ def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
 
 
 def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resources], gpus: int) -> str:
-    """Say how often a rehearsal on `gpus` GPUs starts a run, and how many minutes it is predicted to take."""
+    """Describe the estimated duration of a smoke test on `gpus` GPUs, and its number of run starts."""
     pretrainings = [run for run in runs if run.spec.is_pretraining]
     with_one_worker = [run for run in pretrainings if demands[run.key].workers == 1]
     resumed = with_one_worker or pretrainings[:1]
     starts = [demands[run.key] for run in (*runs, *resumed)]
-    # on a cluster of any size, a pretraining starts, starts again, and is then evaluated
+    # on a cluster of any size, three starts are sequential: pretraining, resuming and evaluation
     fewest_in_a_row = 3 if pretrainings else 1
     in_a_row = max(fewest_in_a_row, sum(start.workers * start.gpu for start in starts) / gpus)
 
@@ -77,4 +77,4 @@ def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resource
             updates = SMOKE_TEST_STEPS * epochs
             device_hours += run.cost.device_hours * min(1.0, updates / run.spec.updates)
     least, most = (in_a_row * minutes + 60 * device_hours / gpus for minutes in START_MINUTES)
-    return f"predicted {least:.0f} to {most:.0f} minutes, most of them to start and compile runs {len(starts)} times"
+    return f"estimated time: {least:.0f} to {most:.0f} minutes, mostly start-up and compilation ({len(starts)} starts)"

@@ -1,4 +1,4 @@
-"""Execute a run with several workers by Ray Train."""
+"""Launch a multi-worker run with Ray Train."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ Report = dict[str, Any]  # the metrics that a trial gives to Tune
 
 
 class RunInterruptedError(Exception):
-    """Raised if a run was asked to stop, another process has it, or Ray has no room for it yet."""
+    """Raised if a run was asked to stop, another process holds it, or Ray has no room for it yet."""
 
 
 @dataclass(kw_only=True)
 class CheckedTorchConfig(ray.train.torch.TorchConfig):
-    """Makes Ray Train call `check` with the device of each worker, and write where they are to `placement_file`."""
+    """Makes Ray Train call `check` with each worker's device, and write the placement to `placement_file`."""
 
     check: Callable[[str], None]
     placement_file: Path
@@ -39,9 +39,9 @@ class CheckedTorchConfig(ray.train.torch.TorchConfig):
 
 
 class _CheckedTorchBackend(Backend):
-    """Checks the workers before torch's backend touches their GPUs, whose errors name neither a rank nor a node."""
+    """Checks the workers before torch's backend uses their GPUs, because its errors identify neither rank nor node."""
 
-    share_cuda_visible_devices = True  # as NCCL needs it
+    share_cuda_visible_devices = True  # required by NCCL
 
     def __init__(self) -> None:
         self._torch: Backend = ray.train.torch.TorchConfig().backend_cls()
@@ -75,9 +75,9 @@ def _find_problem(check: Callable[[str], None]) -> str | None:
 def train_with_workers(
     check: Callable[[str], None], execute: Callable[[str], Report], config: dict[str, Any], setup: TrialSetup, name: str
 ) -> Report:
-    """Call `check` and `execute` with its device on every worker; return what the first returns, and their nodes.
+    """Call `check` and `execute` on every worker, passing its device; return rank 0's report and the nodes used.
 
-    Ray Train tries nothing again, because the searcher does, for runs on any number of workers.
+    Ray Train's retries are disabled, because the searcher retries all runs, whatever their number of workers.
     """
     placement_file = setup.placement_file(name)
     resources = Resources(**config["resources"])
@@ -97,13 +97,13 @@ def train_with_workers(
             num_workers=resources.workers,
             use_gpu=resources.gpu > 0,
             resources_per_worker=per_worker,
-            # PACK takes whatever is free, so that a run which once straddles two nodes passes this on to the next
+            # PACK uses any free slots, so once a run straddles two nodes, the following runs do too
             placement_strategy="STRICT_PACK" if config["one_node"] else "PACK",
             label_selector=avoid_nodes(config["avoided_nodes"]) or None,
         ),
         run_config=ray.train.RunConfig(
             name=f"train-{name}",
-            storage_path=str(setup.folder),  # a temporary folder is enough, because checkpoints are in the run's
+            storage_path=str(setup.folder),  # can be temporary, because checkpoints go to the run's folder
             failure_config=ray.train.FailureConfig(max_failures=0, controller_failure_limit=0),
         ),
     )
@@ -112,7 +112,7 @@ def train_with_workers(
     except ray.train.WorkerGroupError as error:
         raise find_cause(error.worker_failures or {0: error}, read_nodes(placement_file)) from None
     except ray.train.ControllerError as error:
-        # Tune keeps one idle process with its GPU until there is a new trial, which may be all that the workers lack.
+        # Tune keeps one idle process and its GPU until the next trial, and the workers may be waiting for that GPU.
         if "StartupTimeout" in type(error.controller_failure).__name__:
             raise RunInterruptedError from None
         if isinstance(error.controller_failure, NodeError):
@@ -134,7 +134,7 @@ def _train_worker(config: dict[str, Any]) -> Report:
 
 
 def find_cause(failures: dict[int, Exception], nodes: list[str]) -> Exception:
-    """Return the error that has ended a run; if one rank fails, the others lose their connections to it."""
+    """Return the root cause of a failed run; when one rank fails, the other ranks only report broken connections."""
     rank = min(failures, key=lambda rank: (_is_broken_connection(failures[rank]), rank))
     cause = failures[rank]
     if isinstance(cause, RunInterruptedError | CustomCodeError):  # no node is to blame

@@ -1,7 +1,7 @@
-"""Execute a run as a trial of Ray Tune, and report its metrics.
+"""Perform a run as a Ray Tune trial, and report its metrics.
 
-Every report has a `state`: `waiting` for its workers, `running`, and at the end that of the run's record, or
-`interrupted` if the run has to be continued later. Some name the `nodes` on which the run works or has failed.
+Every report has a `state`: `waiting` for workers, then `running`, and finally the state in the run's record, or
+`interrupted` if the run must be resumed later. Some reports also list the `nodes` on which the run works or failed.
 """
 
 from __future__ import annotations
@@ -38,15 +38,15 @@ from harness.tracking.records import METRICS_FILE, MetricLog, MetricPoint, Recor
 from harness.training.loop import Stopped
 
 STOP_FILE_INTERVAL_S = 1.0
-# A trial looks for new metrics after a hundredth of its age, within these limits, to spare the shared storage.
+# A trial polls for new metrics at intervals of 1 % of its age, within these limits, to limit load on shared storage.
 MIN_POLL_S = 0.25
 MAX_POLL_S = 30.0
-# of the code that this process has imported; the checkout may have moved on since the driver started
+# The commit that this process imported; the checkout may have changed since the driver started.
 _OWN_COMMIT = current_commit()
 
 
 def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
-    """Execute a run from its last checkpoint: in this process, or in the workers of Ray Train if it has several.
+    """Start or resume a run: in this process if it has one worker, and otherwise with Ray Train.
 
     Starting Ray Train takes most of a minute, which is longer than many evaluations.
     """
@@ -71,7 +71,7 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
         reason, nodes = error.args
         tune.report({"state": "failed", "error": reason, "nodes": nodes})
         raise
-    except CustomCodeError as error:  # every attempt would repeat the mistake
+    except CustomCodeError as error:  # a retry would hit the same bug
         tune.report({"state": "failed", "error": describe_error(error)})
     except Exception as error:
         tune.report({"state": "failed", "error": describe_error(error)})
@@ -90,17 +90,17 @@ def _report_while_working(
 ) -> Report:
     """Call `work` in a thread, and pass the metrics that the run logs on to Tune.
 
-    A report waits for the driver, and one of Ray Train for all ranks too. In this way, no update ever does.
+    Reporting blocks on the driver (in Ray Train, on all ranks too), so it is kept out of the training loop.
     """
     started = time.monotonic()
     outcome = start_daemon_call(work, "run")
     reported: int | None = None
-    offsets: dict[Path, int] = {}  # how far the spool of each attempt has been read
+    offsets: dict[Path, int] = {}  # the read position in each attempt's metric log
     while True:
         pause_s = min(max(MIN_POLL_S, (time.monotonic() - started) / 100), MAX_POLL_S)
         wait([outcome], pause_s)
         has_ended = outcome.done()
-        with suppress(OSError, RecordError):  # the run itself fails if this lasts
+        with suppress(OSError, RecordError):  # if the error persists, the run itself fails
             folder = runs.attempt_folder(config["key"])
             spool = MetricLog(folder / METRICS_FILE)
             if reported is None and not attempt_seems_over(folder):
@@ -115,7 +115,7 @@ def _report_while_working(
 
 
 def _report_new_metrics(points: list[MetricPoint], reported: int, updates: int) -> int:
-    """Pass on the reports after update `reported`, and return the last update that has one."""
+    """Forward the reports after step `reported` to Tune, and return the last reported step."""
     for point in points:
         if point.step > reported and not point.is_brief:
             tenths = 10 * point.step // updates if updates else 0
@@ -125,14 +125,14 @@ def _report_new_metrics(points: list[MetricPoint], reported: int, updates: int) 
 
 
 def check_worker(resources: Resources, setup: TrialSetup, device: str) -> None:
-    """Raise ConfigError if this node or GPU cannot execute runs; the driver has only checked nodes at its start."""
+    """Raise ConfigError if this node or GPU is unusable; the driver checks the nodes only at start-up."""
     check_this_node(setup.versions, [str(setup.folder), setup.context.data])
-    if resources.gpu:  # Ray Train names the CPU as the device if torch cannot use the GPU
+    if resources.gpu:  # Ray Train falls back to the CPU if torch cannot use the GPU
         require_gpu("cuda" if device == "cpu" else device)
 
 
 def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | NodeError:
-    """Check the compiled code of these runs on this GPU; return the notes, or the error, which Ray would print."""
+    """Check these runs' compiled code on this GPU; return the notes or the error (Ray would print it if raised)."""
     try:
         require_gpu(context.device)
         return check_compilations(keys, context)
@@ -141,7 +141,7 @@ def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | Nod
 
 
 def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) -> Report:
-    """Execute the run, alone or as one of its ranks; return its state, and the validation score of an evaluation."""
+    """Perform the run, alone or as one of its ranks; return its state, and the validation score of an evaluation."""
     resources = Resources(**config["resources"])
     context = replace(
         setup.context,
@@ -165,14 +165,14 @@ def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) ->
     except RunBusyError:
         raise RunInterruptedError from None
     finally:
-        if resources.gpu:  # Tune gives this process to the next run
+        if resources.gpu:  # Tune reuses this process for the next run
             gc.collect()
             torch.cuda.empty_cache()
     return {"state": record.state, "error": record.error, **record.validation_score}
 
 
 class _StopFiles:
-    """Looks for files that request a stop, at most once a second, because a run asks after every update."""
+    """Checks for stop files at most once per second, because a run asks after every step."""
 
     def __init__(self, *paths: Path) -> None:
         self._paths = paths
@@ -184,5 +184,5 @@ class _StopFiles:
         self._looked_at = time.monotonic()
         try:
             return any(map(is_listed, self._paths))
-        except OSError:  # shared storage fails now and then, and the next look follows soon
+        except OSError:  # shared storage can fail temporarily, and the next check follows soon
             return False

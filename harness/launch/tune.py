@@ -1,8 +1,8 @@
-"""Execute the missing runs of a plan with Ray Tune.
+"""Launch the missing runs of a plan with Ray Tune.
 
-Each run is a trial. A `Searcher` hands the runs out in the order of the plan, as soon as the runs that they need have
-ended. Ray places them on its nodes, and stops the poor trials of a search by ASHA. A failed run is handed out again as
-a new trial, because a retry by Tune could not be kept from the node on which it has failed.
+Each run is a trial. A `Searcher` suggests the runs in plan order, as soon as their dependencies have ended. Ray places
+the trials on nodes, and ASHA stops the poor trials of a search. A failed run is retried as a new trial, because Tune's
+own retries cannot avoid the node on which the run failed.
 """
 
 from __future__ import annotations
@@ -73,11 +73,11 @@ from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
 from harness.launch.watchdog import Watchdog
 from harness.tracking.records import FINISHED_STATES
 
-RETRIES = 2  # at least, for a run that raises an error or loses a process; each whole percent of progress resets them
-SMOKE_TEST_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
+RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
+SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
 NODE_POLL_INTERVAL_S = 5.0
-# ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
-# It drops at first in the trainings that end best, so an earlier comparison misleads (docs/sweeps.md).
+# ASHA compares training runs by this accuracy after ASHA_TENTHS tenths of their steps, and keeps the best third.
+# The accuracy initially drops in the runs that end up best, so comparing earlier is misleading (docs/sweeps.md).
 ASHA_METRIC = "pretrain.knn_valid"
 ASHA_TENTHS = 4
 ASHA_REDUCTION = 3
@@ -91,10 +91,10 @@ def execute_plan(
     begun: set[str] | None = None,
     on_result: Callable[[], None] | None = None,
 ) -> Outcome:
-    """Execute every missing run of the plan; if this process dies, the progress of the runs is kept.
+    """Launch every missing run of the plan; if this process dies, the progress of the runs is kept.
 
     With `full_runs`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
-    begins, and `on_result` is called now and then while there are new results.
+    begins, and `on_result` is called periodically while there are new results.
 
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end.
     """
@@ -125,7 +125,7 @@ def execute_plan(
 def _choose_resources(
     plan: Plan, site: Site, full_runs: FullRuns | None, say: Say
 ) -> tuple[ClusterGpus, dict[str, Resources]]:
-    """Return the GPUs of the cluster and the resources of each run; check that the nodes have them, and name them."""
+    """Return the cluster's GPUs and each run's resources; check that the runs fit, and print a summary."""
     nodes = node_resources()
     gpus = summarize_gpus(nodes)
     try:
@@ -133,7 +133,7 @@ def _choose_resources(
         check_resources_fit(nodes, resources.values())
     except ConfigError:
         if is_job_short_of_nodes(len(nodes)):
-            say("a node is missing; the job needs other nodes")
+            say("a node is missing; the job needs a new allocation")
             request_requeue()
         raise
     if idle := describe_idle_gpus(nodes, site.threads):
@@ -148,8 +148,8 @@ def _choose_resources(
 
 
 def _check_compiled_code(keys: list[str], context: RunContext, gpus: ClusterGpus, say: Say) -> None:
-    """Let the GPUs compare compiled with plain code wherever no verdict is stored; raise UserError if they cannot."""
-    say(f"checking {pluralize(len(keys), 'form')} of compiled code; a new one takes minutes")
+    """Compare compiled and eager code on the GPUs, unless cached; raise UserError if the check cannot run."""
+    say(f"checking torch.compile for {pluralize(len(keys), 'configuration')}; this takes minutes the first time")
     context = replace(context, device="cuda:0", threads=gpus.cores_per_gpu)
     gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}
     failed_nodes: list[str] = []
@@ -174,8 +174,8 @@ def _ask_gpus_to_check(keys: list[str], context: RunContext, gpus: ClusterGpus, 
     try:
         return list(ray.get([check.remote(keys[first::count], context) for first in range(count)]))
     except RayError as error:
-        remedy = "set HARNESS_COMPILE=0 to compile nothing"
-        raise ConfigError(f"compiled code cannot be checked ({describe_error(error)})", remedy) from None
+        remedy = "set HARNESS_COMPILE=0 to disable compilation"
+        raise ConfigError(f"could not check the compiled code ({describe_error(error)})", remedy) from None
 
 
 def _check_on_gpu(keys: list[str], context: RunContext) -> list[str] | NodeError:
@@ -206,7 +206,7 @@ def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
         ),
         run_config=tune.RunConfig(
             name="runs",
-            storage_path=str(setup.folder),  # a temporary folder is enough, because the runs have their own
+            storage_path=str(setup.folder),  # can be temporary, because each run has its own folder
             verbose=0,
         ),
     )
@@ -214,7 +214,7 @@ def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
 
 
 def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
-    from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does without
+    from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does not need
 
     run_trial(config, setup)
 
@@ -222,8 +222,8 @@ def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
 def request_resources(config: dict[str, Any], own_node: str) -> tune.PlacementGroupFactory:
     """Return what Tune reserves for a trial.
 
-    Ray Train reserves its workers itself. Their trial stays on the driver's node, as Ray's guide advises, so that the
-    loss of any other node leaves Ray Train's controller alive.
+    Ray Train reserves its own workers. A multi-worker trial stays on the driver's node, as Ray's guide advises, so
+    that Ray Train's controller survives the loss of any other node.
     """
     resources = Resources(**config["resources"])
     if resources.workers == 1:
@@ -242,14 +242,14 @@ class _Trial:
     run: PlannedRun
     companions: list[PlannedRun]
     resources: Resources
-    first_step: int  # of the checkpoint from which it has started
+    first_step: int  # the step of the checkpoint from which the trial started
     avoided_nodes: set[str]
     state: str = "waiting"
     error: str = PROCESS_DIED
     nodes: list[str] = field(default_factory=list)
 
     def count_workers_on(self, nodes: Collection[str]) -> int:
-        """Return how many workers are on these nodes; until the trial has reported its nodes, how many may be."""
+        """Return the number of workers on these nodes, or an upper bound until the trial has reported its nodes."""
         if len(self.nodes) == self.resources.workers:
             return sum(node in nodes for node in self.nodes)
         return 0 if self.avoided_nodes.issuperset(nodes) else self.resources.workers
@@ -266,7 +266,7 @@ class _Failure:
 class PlanSearcher(Searcher):
     """Gives Tune the runs of a queue, as many at a time as the cluster has CPUs and GPUs; Ray decides where they run.
 
-    No run overtakes an earlier one that is ready, because narrow runs would take every GPU that a wide one waits for.
+    Ready runs start in order, because small runs would otherwise take every GPU that a multi-GPU run is waiting for.
     The exception is a retry that waits for another node: later runs may use the nodes that the retry avoids.
     """
 
@@ -282,7 +282,7 @@ class PlanSearcher(Searcher):
         self._health = NodeHealth()
         self._failures = defaultdict[str, list[_Failure]](list)  # by run key
         self._nodes_polled_at = -math.inf
-        self._too_wide: set[Resources] = set()  # for the nodes that are left
+        self._too_wide: set[Resources] = set()  # requests that do not fit on the remaining nodes
 
     def __getstate__(self) -> None:
         """Give Tune nothing to save, because the next command finds the state of every run in its record."""
@@ -291,7 +291,7 @@ class PlanSearcher(Searcher):
         """Save nothing, for the same reason."""
 
     def close(self) -> None:
-        """Start no more runs, and ask the others to stop."""
+        """Start no more runs, and ask the active runs to stop."""
         self._is_closed = True
         self._setup.stop_file().touch()
 
@@ -306,7 +306,7 @@ class PlanSearcher(Searcher):
         return str(Searcher.FINISHED)
 
     def _take_next_run(self, trial_id: str) -> dict[str, Any] | None:
-        """Take the first ready run that has room on nodes for which no earlier run waits, and return its config."""
+        """Take the first ready run that fits on nodes not reserved for an earlier run, and return its config."""
         reserved: set[str] = set()
         for run in self._queue.list_ready():
             resources = self._resources[run.key]
@@ -333,8 +333,8 @@ class PlanSearcher(Searcher):
     def _find_awaited_nodes(self, resources: Resources) -> set[str]:
         """Return the nodes on which Ray is still looking for room for a trial with more workers.
 
-        The sums of `_has_room` can promise more than Ray finds: a run may need a whole node, and other jobs may use the
-        cluster.
+        `_has_room` only compares totals, so it can be too optimistic: a run may need a whole node, and other jobs may
+        be using the cluster.
         """
         awaited: set[str] = set()
         for trial in self._list_trials():
@@ -355,13 +355,13 @@ class PlanSearcher(Searcher):
         return cpus <= total_cpus and gpus <= total_gpus
 
     def _has_own_node(self, resources: Resources, nodes: Mapping[str, Node]) -> bool:
-        """Return whether a run can wait for room on a single node: not if its peers hold all such places for good."""
+        """Return whether a run should wait for a single node; False if runs of the same size fill all such slots."""
         places = sum(count_places([node], resources) // resources.workers for node in nodes.values())
         peers = [trial for trial in self._trials.values() if trial.resources.workers == resources.workers]
         return sum(trial.count_workers_on(nodes) > 0 for trial in peers) < places
 
     def _poll_nodes(self) -> None:
-        """Notice nodes that have left or joined. A run for which too few are left waits, and lets the others pass."""
+        """Detect nodes that have left or joined. A run that no longer fits waits, without blocking other runs."""
         if time.monotonic() - self._nodes_polled_at < NODE_POLL_INTERVAL_S:
             return
         self._nodes_polled_at = time.monotonic()
@@ -371,13 +371,13 @@ class PlanSearcher(Searcher):
         if not gone and not new:
             return
         if self._nodes:
-            self._say(f"Ray's nodes: {gone} gone, {new} new, {len(nodes)} in use")
+            self._say(f"Ray nodes changed: {gone} lost, {new} joined, {len(nodes)} in use")
         self._nodes = dict(nodes)
         needed = {self._resources[key] for key in self._queue.left}
         too_wide = {one for one in needed if count_places(nodes.values(), one) < one.workers}
         for resources in too_wide - self._too_wide:
-            outcome = "the job needs other nodes" if request_requeue() else "such runs wait for a new node"
-            self._say(f"the nodes have no room for {describe_resources(resources)}; {outcome}")
+            outcome = "the job needs a new allocation" if request_requeue() else "such runs wait for a new node"
+            self._say(f"the cluster has no room for {describe_resources(resources)}; {outcome}")
         self._too_wide = too_wide
 
     def on_trial_result(self, trial_id: str, result: dict[str, Any]) -> None:
@@ -396,7 +396,7 @@ class PlanSearcher(Searcher):
             self._queue.end(trial.run, trial.state)
         elif error:
             self._retry_or_fail(trial)
-        elif trial.state == "failed":  # it has raised nothing, because no retry would help
+        elif trial.state == "failed":  # the trial did not raise, because a retry would not help
             self._queue.fail(trial.run, trial.error)
         else:
             self._queue.put_back(trial.run)
@@ -407,11 +407,11 @@ class PlanSearcher(Searcher):
         known = self._health.list_faulty()
         self._health.note_success(trial.run.key, trial.nodes)
         if new := set(self._health.list_faulty()).difference(known):
-            self._say(f"runs that failed on {name_hosts(new)} have finished elsewhere; the others avoid it")
+            self._say(f"avoiding {name_hosts(new)}: runs that failed there succeeded on other nodes")
 
     def _retry_or_fail(self, trial: _Trial) -> None:
         error = _locate_error(trial.error, trial.nodes)
-        # In a rehearsal, every attempt saves its first update, and a faulty node is a problem that it should report.
+        # In a smoke test, every attempt checkpoints its first step, and a faulty node should be reported, not avoided.
         retries = SMOKE_TEST_RETRIES
         step = 0
         if not self._setup.context.smoke_test:
@@ -455,8 +455,8 @@ class PlanSearcher(Searcher):
             remove_placement_group(PlacementGroup(ray.PlacementGroupID(group_id)))
 
     def stop_early(self, key: str) -> None:
-        """Ask a run to stop for good."""
-        with suppress(OSError):  # the run would only be trained further
+        """Ask a run to stop permanently."""
+        with suppress(OSError):  # at worst, the run trains for longer
             self._setup.stop_file(key).touch()
 
 
@@ -475,9 +475,9 @@ def _describe_trial(trial: _Trial) -> dict[str, Any]:
 
 
 class EarlyStopping(FIFOScheduler):
-    """Keeps one ASHA for each group of rivals, so that a method is only ever compared with itself.
+    """Keeps one ASHA scheduler per group of trials (`rivals`), so that different methods are never compared.
 
-    A trial that ASHA gives up is asked to stop by itself. If Tune ended it, its workers would keep their GPUs.
+    A trial that ASHA rejects is asked to stop itself. If Tune killed the trial, its workers would keep their GPUs.
     """
 
     def __init__(self, searcher: PlanSearcher) -> None:
@@ -502,7 +502,7 @@ class EarlyStopping(FIFOScheduler):
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
         asha = self._ashas.get(trial.config["rivals"])
-        # ASHA would count the later accuracy of a resumed run for a comparison that the run has missed
+        # otherwise ASHA would use a resumed run's later accuracy for a comparison that the run missed
         is_compared = result.get("tenths") == ASHA_TENTHS
         if asha and is_compared and asha.on_trial_result(tune_controller, trial, result) == asha.STOP:
             self._searcher.stop_early(trial.config["key"])
@@ -511,5 +511,5 @@ class EarlyStopping(FIFOScheduler):
     def choose_trial_to_run(self, tune_controller: Any) -> None:
         """Choose none, so that Tune starts all trials in their order.
 
-        FIFOScheduler would give the process of a finished trial to one whose own is just starting, and end that.
+        FIFOScheduler would give a finished trial's process to a trial whose process is starting, and kill the latter.
         """

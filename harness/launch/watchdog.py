@@ -1,4 +1,4 @@
-"""End the processes of runs that hang, which Ray cannot notice; these runs are then tried again."""
+"""Kill the processes of hung runs, which Ray cannot detect, so that the runs are retried."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from harness.launch.queue import RunQueue
 
 POLL_INTERVAL_S = 60.0
 HEARTBEAT_TIMEOUT_S = 900.0  # for a process that does not renew its lease
-# For a process that makes no update: the usual time of so many updates, and enough to compile or score a network.
+# A run has stalled after the usual duration of this many steps. The minimum allows for compilation and evaluation.
 STALL_UPDATES = 400
 MIN_STALL_TIMEOUT_S = 3600.0
 
 
 class Watchdog:
-    """Watches the runs of this command from a thread, inside a `with` block.
+    """A context manager that monitors this command's runs from a background thread.
 
-    It counts its polls and not the time, so that a driver that was suspended itself ends no run.
+    It counts polls rather than elapsed time, so that suspending the driver does not get healthy runs killed.
     """
 
     def __init__(self, queue: RunQueue, say: Say) -> None:
@@ -47,17 +47,17 @@ class Watchdog:
 
     def poll(self) -> None:
         for key in self._queue.list_taken():
-            with suppress(OSError):  # shared storage fails now and then
+            with suppress(OSError):  # shared storage can fail temporarily
                 folder = self._queue.runs.attempt_folder(key)
                 owner = read_lease(folder)
                 if owner and (problem := self._find_problem(folder)):
-                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
+                    self._say(f"{folder}: {problem}; killing process {owner.pid} on {owner.host}")
                     kill_process(owner)
 
     def _find_problem(self, folder: Path) -> str:
         silent_s = self._count_unchanged_s(folder, "heartbeat", last_heartbeat_ns(folder))
         if silent_s >= HEARTBEAT_TIMEOUT_S:
-            return f"no sign of life for {format_duration(silent_s)}"
+            return f"no heartbeat for {format_duration(silent_s)}"
         progress = read_progress(folder)
         if progress is None or progress.done == progress.total or progress.updates_per_s <= 0:
             return ""
@@ -67,11 +67,11 @@ class Watchdog:
             return ""
         stalled_s = self._count_unchanged_s(folder, "updates", progress.done)
         if stalled_s > max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / progress.updates_per_s):
-            return f"no update for {format_duration(stalled_s)}"
+            return f"no training step for {format_duration(stalled_s)}"
         return ""
 
     def _count_unchanged_s(self, folder: Path, name: str, value: int | None) -> float:
-        """Note a value of an attempt, and return for how many seconds it has been the same."""
+        """Record a value for an attempt, and return for how many seconds it has not changed."""
         unchanged_s = 0.0
         if (folder, name) in self._last_seen:
             last_value, last_unchanged_s = self._last_seen[folder, name]
@@ -82,7 +82,7 @@ class Watchdog:
 
 
 def kill_process(owner: LeaseOwner) -> None:
-    """Ask the node on which a process runs to end it, without waiting for the answer."""
+    """Ask a process's node to kill the process, without waiting for the result."""
     kill = ray.remote(num_cpus=0)(LeaseOwner.kill)
     for node in ray.nodes():
         if node["Alive"] and node["NodeManagerHostname"] == owner.host:

@@ -1,1 +1,1 @@
-"""Check what fails on clusters: GPUs, network, storage, loader and data. Start at checks.py."""
+"""Check for common cluster problems: GPUs, network, storage, loader and data. The entry point is checks.py."""

@@ -1,4 +1,4 @@
-"""Run the checks of `harness doctor`: first those that need only this machine, then those of nodes.py."""
+"""Run the checks of `harness doctor`: first the local checks, then the cluster checks in nodes.py."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ from harness.launch.site import Site, read_site
 from harness.specs.datasets import MANIFEST
 
 NODES_COMMAND = (sys.executable, "-m", "harness.launch.doctor.nodes")
-SILENCE_LIMIT_S = 3 * WORKER_LIMIT_S  # a check asks the nodes at most twice, so after this time Ray itself hangs
+SILENCE_LIMIT_S = 3 * WORKER_LIMIT_S  # a check queries the nodes at most twice, so a longer silence means Ray hangs
 EXIT_LIMIT_S = 30.0  # for stopping a local Ray
 MLFLOW_LIMIT_S = 10.0
 DEFAULT_PORTS = {"http": 80, "https": 443}
 
 
 def require_answering_storage() -> None:
-    """Raise ConfigError if the file system of the home or the data hangs, because nothing can be planned then."""
+    """Raise ConfigError if the results or data directory is unresponsive, because planning would hang too."""
 
     def ask_file_systems() -> None:
         site = read_site()
@@ -55,7 +55,7 @@ def require_answering_storage() -> None:
 
 
 def run_checks(site: Site, make_plan: Callable[[], Plan]) -> Iterator[Finding]:
-    """Yield each finding as soon as it is known, without the passwords that the errors of libraries may hold."""
+    """Yield each finding as soon as it is known, masking any passwords in error messages from libraries."""
     for finding in _run_checks(site, make_plan):
         found = escape_controls(mask_secrets(finding.found))
         remedy = escape_controls(mask_secrets(finding.remedy))
@@ -78,7 +78,7 @@ def _run_checks(site: Site, make_plan: Callable[[], Plan]) -> Iterator[Finding]:
 
 
 def check_free_space(plan: Plan, site: Site) -> Finding:
-    """Compare the free space of the home with the most that the missing runs need if they run one after another."""
+    """Compare the free space in the results directory with the peak usage of the missing runs, run sequentially."""
     free = shutil.disk_usage(nearest_existing_path(site.home)).free
     needed = simulate_schedule(plan.missing).peak_disk_bytes
     found = f"{format_bytes(free)} free, {format_bytes(needed)} needed"
@@ -89,7 +89,7 @@ def check_free_space(plan: Plan, site: Site) -> Finding:
 
 
 def check_datasets(plan: Plan, site: Site) -> list[Finding]:
-    """Check that the datasets of the missing runs are prepared; without some, the other runs can still start."""
+    """Check that the required datasets are prepared. A missing dataset is only a warning if other runs can start."""
     needed = {run.dataset for run in plan.missing}
     absent = find_missing_datasets(needed, site.data)
     findings = []
@@ -124,28 +124,28 @@ def _explain_absent_datasets(absent: Mapping[str, DataError], site: Site) -> lis
 
 
 def check_mlflow(uri: str) -> list[Finding]:
-    """Check that the port of MLflow's server is open; a local file has no port, and gets no line."""
-    remedy = "start it, or correct MLFLOW_TRACKING_URI; `harness mlflow sync` sends finished runs later"
+    """Check that the MLflow server's port is open; report nothing for a local SQLite file."""
+    remedy = "start the server, or fix MLFLOW_TRACKING_URI; `harness mlflow sync` sends finished runs later"
     try:
         parts = urlsplit(uri)
         port = parts.port or DEFAULT_PORTS.get(parts.scheme)
     except ValueError:  # its message could quote a password
-        return [Finding("warn", "mlflow", "", "MLFLOW_TRACKING_URI is no valid address", remedy)]
+        return [Finding("warn", "mlflow", "", "MLFLOW_TRACKING_URI is not a valid URI", remedy)]
     if parts.scheme not in (*DEFAULT_PORTS, "sqlite"):
-        return [Finding("warn", "mlflow", "", "MLFLOW_TRACKING_URI is no http address and no SQLite file", remedy)]
+        return [Finding("warn", "mlflow", "", "MLFLOW_TRACKING_URI is not an HTTP(S) or SQLite URI", remedy)]
     if not parts.hostname or not port:
         return []
     try:
         socket.create_connection((parts.hostname, port), MLFLOW_LIMIT_S).close()
     except OSError as error:
         return [Finding("warn", "mlflow", parts.hostname, f"port {port}: {first_line(error)}", remedy)]
-    return [Finding("ok", "mlflow", parts.hostname, f"port {port} answers")]
+    return [Finding("ok", "mlflow", parts.hostname, f"port {port} is open")]
 
 
 def check_nodes(plan: Plan, site: Site) -> Iterator[Finding]:
-    """Run nodes.py in a process of its own, because Ray blocks or ends a process whose head stops answering."""
-    remedy = "check the head with `ray status`"
-    reading, writing = os.pipe()  # not its standard output, on which libraries print
+    """Run nodes.py in a subprocess, because Ray blocks or kills its client if the head node stops responding."""
+    remedy = "check the head node with `ray status`"
+    reading, writing = os.pipe()  # not stdout, because libraries print there
     with (
         tempfile.TemporaryFile() as request,
         tempfile.TemporaryFile("w+", errors="replace") as log,
@@ -167,7 +167,7 @@ def check_nodes(plan: Plan, site: Site) -> Iterator[Finding]:
         if process.returncode:
             log.seek(0)
             last_line = log.read().strip().rpartition("\n")[2]
-            found = textwrap.shorten(f"the checks ended with {process.returncode}: {last_line}", 160)
+            found = textwrap.shorten(f"the checks exited with code {process.returncode}: {last_line}", 160)
             yield Finding("fail", "ray", "", found, remedy)
 
 

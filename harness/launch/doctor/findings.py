@@ -1,4 +1,4 @@
-"""The result of a check, and the time limit that turns a check that hangs into one that fails."""
+"""The result of a check, and a timeout for checks that hang."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from harness.core.errors import UserError, first_line
 from harness.core.parallel_map import start_daemon_call
 
 STORAGE_LIMIT_S = 60.0  # for a few operations on a file system
-WORKER_LIMIT_S = 180.0  # for an answer of a node; importing torch from shared storage can take minutes
-STORAGE_REMEDY = "check with `df` that the file system is mounted and answers"
+WORKER_LIMIT_S = 180.0  # for a node's response; importing torch from shared storage can take minutes
+STORAGE_REMEDY = "check with `df` that the file system is mounted and responding"
 
 Result = TypeVar("Result")
 
@@ -22,7 +22,7 @@ class Finding:
     """One line of `harness doctor`.
 
     Attributes:
-        state: `fail` must be mended before runs can work; `warn` makes them slower or leaves some out.
+        state: `fail` must be fixed before runs can work; `warn` means that runs are slower or some are skipped.
         check: The subject, such as `gpus` or `storage`.
         where: The node, dataset or server that was checked; empty for the whole cluster.
         found: The measurement or the problem.
@@ -38,18 +38,18 @@ class Finding:
 
 
 def explain_error(check: str, where: str, error: BaseException, remedy: str) -> Finding:
-    """Return the failure of a check that raised an error; `remedy` is for an error that has none of its own."""
+    """Convert an exception to a failed check; `remedy` is the fallback if the exception carries no advice."""
     if isinstance(error, UserError):
         return Finding("fail", check, where, error.problem, error.remedy or remedy)
     return Finding("fail", check, where, first_line(error), remedy)
 
 
 def call_with_time_limit(function: Callable[[], Result], seconds: float) -> Result:
-    """Return the result of a function, or raise TimeoutError, which is an OSError, and leave the function behind.
+    """Call a function; if it takes too long, abandon it and raise TimeoutError (an OSError).
 
     A call that waits for a dead file server cannot be interrupted, so it gets a daemon thread.
     """
     future = start_daemon_call(function, "doctor")
     if not wait([future], seconds).done:
-        raise TimeoutError(f"no answer within {seconds:g} s")
+        raise TimeoutError(f"no response within {seconds:g} s")
     return future.result()

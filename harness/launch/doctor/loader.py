@@ -1,4 +1,4 @@
-"""Time the loader of a pretraining on all workers at once, from a cold page cache and then from a warm one."""
+"""Benchmark the pretraining data loader on all workers at once, with a cold and then a warm page cache."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class LoaderSpeed:
 
 
 def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Finding]:
-    """Report the worker that is furthest from the speed of its device; nothing if no pretraining decodes JPEG files."""
+    """Report the worker whose loader is slowest relative to its GPU; nothing if no pretraining run reads JPEGs."""
     try:
         chosen = call_with_time_limit(partial(_choose_pretraining, plan, site), STORAGE_LIMIT_S)
         if chosen is None:
@@ -75,7 +75,7 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
     except (OSError, DataError) as error:
         return [explain_error("loader", "HARNESS_DATA", error, STORAGE_REMEDY)]
 
-    # No two workers read the same image, and a second call reads other images than the file server has just cached.
+    # Workers read disjoint images. The random seed avoids images that the file server cached in an earlier check.
     order = positions[epoch_permutation(len(positions), seed=secrets.randbits(31), epoch=0)]
     file = dataset.beton_path(run.spec.training_split)
     views = cast(PretrainSpec, run.spec).sized_views()
@@ -85,7 +85,7 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
         readings[worker] = Reading(file, share, views, worker.threads, run.spec.data.style)
 
     # Two rounds, so that all workers have started and compiled before any is timed.
-    remedy = f"check the file system there, and the files with `harness prepare {run.dataset} --check`"
+    remedy = f"check the file system on that node, and the files with `harness prepare {run.dataset} --check`"
     calls = {worker: partial(prepare_cold_read, reading) for worker, reading in readings.items()}
     prepared, failures = ask_workers(calls, "loader", remedy)
     timings = {worker: partial(time_loader, readings[worker], worker.gpu) for worker in prepared}
@@ -94,7 +94,7 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
     if not speeds:
         return findings
     if plan.speeds.machine.memory_gb is None:
-        # The networks of a profile for CPUs are so small that the speed of a GPU says nothing about the images needed.
+        # CPU profiles use such small networks that the required throughput cannot be derived from a GPU's speed.
         slowest = min(speeds, key=lambda worker: speeds[worker].cold)
         finding = Finding("ok", "loader", "", _describe_speed(speeds[slowest], slowest.threads))
     else:
@@ -105,7 +105,7 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
 
 
 def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | None:
-    """Return the missing pretraining that needs the most JPEG files per second, among those with prepared data."""
+    """Return the missing pretraining run that needs the highest JPEG throughput and whose data is prepared."""
     missing = plan.without_rescoring().missing
     # a custom transform does not use the loader that is timed here
     pretrainings = [run for run in missing if run.spec.is_pretraining and not run.cost.shape.transform]
@@ -115,7 +115,7 @@ def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | 
     for name, run in fastest_by_dataset.items():
         try:
             dataset = open_dataset(name, site.data)
-        except DataError:  # the check of the data has reported it
+        except DataError:  # already reported by check_datasets
             continue
         if dataset.manifest.encoding == "jpeg":
             return run, dataset
@@ -123,25 +123,25 @@ def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | 
 
 
 def _predict_images_per_s(run: PlannedRun, plan: Plan, gpu_name: str) -> float:
-    """Return the speed of a run on a GPU; without a known GPU, that on the device of the plan."""
+    """Return a run's images per second on a GPU; fall back to the planned device if the GPU is unknown."""
     planned = plan.speeds.machine
     found = index_by_device().get(gpu_name, planned)
     return run.images_per_s * found.assumed_tflops / planned.assumed_tflops
 
 
 def _describe_speed(speed: LoaderSpeed, threads: int) -> str:
-    return f"{speed.cold:,.0f} images/s cold, {speed.warm:,.0f} warm on {pluralize(threads, 'core')}"
+    return f"{speed.cold:,.0f} images/s uncached, {speed.warm:,.0f} cached, on {pluralize(threads, 'core')}"
 
 
 def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> Finding:
-    """Blame the cores if even cached images come too slowly, and otherwise the storage, unless runs read a copy."""
+    """Advise more cores if even cached reads are too slow, or a scratch disk if only uncached reads are."""
     found = f"{_describe_speed(speed, threads)}; {needed:,.0f} needed"
     if speed.warm < needed:
         cores = math.ceil(threads * needed / speed.warm)
         remedy = f"give each worker {cores} cores, or store smaller images (docs/profiles.md)"
         return Finding("warn", "loader", "", found, remedy)
     if speed.cold < needed and not has_scratch:
-        remedy = "set HARNESS_SCRATCH to a folder on each node's own disk, to which runs then copy the dataset"
+        remedy = "set HARNESS_SCRATCH to a folder on each node's local disk; runs then copy the dataset there"
         return Finding("warn", "loader", "", found, remedy)
     return Finding("ok", "loader", "", found)
 
@@ -180,10 +180,10 @@ def _load_batches(loader: Loader, reading: Reading, positions: Integers) -> Gene
 
 
 def _time_batches(batches: Generator[Batch, None, None]) -> tuple[int, float]:
-    """Load batches until they or the time run out; return the number of images and the seconds."""
+    """Load batches for up to TIMED_S; return the number of images and the elapsed seconds."""
     began = time.monotonic()
     images = 0
-    with closing(batches):  # or the loader would go on reading ahead
+    with closing(batches):  # stops the loader's prefetching
         for batch in batches:
             images += len(batch.index)
             if time.monotonic() - began > TIMED_S:

@@ -19,11 +19,11 @@ from harness.core.text import pluralize
 from harness.launch.doctor.findings import Finding
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 
-TENSOR_BYTES = 1 << 26  # enough that bandwidth decides the time; the gradients of a ResNet-50 have 94 MB
+TENSOR_BYTES = 1 << 26  # large enough to be bandwidth-bound; the gradients of a ResNet-50 have 94 MB
 REPEATS = 5
 SLOW_GB_S = 10.0  # a quarter of what docs/benchmarks.md assumes between nodes
-NCCL_REMEDY = "NCCL_SOCKET_IFNAME and NCCL_IB_HCA choose the adapters; see docs/cluster.md, 'The network'"
-GLOO_REMEDY = "let the nodes reach each other on all ports; GLOO_SOCKET_IFNAME chooses the adapter"
+NCCL_REMEDY = "select the adapters with NCCL_SOCKET_IFNAME and NCCL_IB_HCA; see docs/cluster.md, 'Troubleshoot NCCL'"
+GLOO_REMEDY = "open all ports between the nodes, and select the adapter with GLOO_SOCKET_IFNAME"
 
 
 @dataclass(frozen=True)
@@ -64,7 +64,7 @@ def judge_network(speeds: Collection[NetworkSpeed], nodes: int, on_gpus: bool) -
     """Report the slowest worker; warn if the GPUs of several nodes are joined by TCP or by a slow network."""
     gb_s = min(speed.gb_s for speed in speeds)
     transports = sorted({speed.transport for speed in speeds})
-    found = f"all-reduce of {len(speeds)} workers at {gb_s:.3g} GB/s"
+    found = f"all-reduce across {len(speeds)} workers at {gb_s:.3g} GB/s"
     where = pluralize(nodes, "node")
     if nodes == 1:  # NCCL names a network even if it uses none
         return Finding("ok", "network", where, found)
@@ -92,7 +92,7 @@ def _time_all_reduce(address: str, rank: int, world: int, gpu: int | None) -> Ne
 def _measure_gb_s(backend: str, device: str, address: str, rank: int, world: int) -> float:
     dist.init_process_group(backend, address, world_size=world, rank=rank)
     values = torch.zeros(TENSOR_BYTES // 4, device=device)
-    dist.all_reduce(values)  # the first one makes the connections
+    dist.all_reduce(values)  # warm-up, which opens the connections
     wait_for_gpu()
     began = time.monotonic()
     for _ in range(REPEATS):

@@ -1,4 +1,4 @@
-"""Check the Ray cluster that runs would use, or start a local Ray as they would. checks.py runs this as a process."""
+"""Check the Ray cluster that runs would use, starting Ray locally if needed. This is a subprocess of checks.py."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.datasets import find_prepared_datasets
 
-MIN_FREE_FRACTION = 0.8  # with less of its memory free, another process is using a GPU
+MIN_FREE_FRACTION = 0.8  # a GPU with less free memory is assumed to be in use by another process
 
 
 def main() -> None:
-    """Read the plan and the site from stdin, and write a line for each finding to the pipe that the argument names."""
+    """Read the plan and the site from stdin, and write one line per finding to the file descriptor in argv[1]."""
     plan, site = pickle.load(sys.stdin.buffer)  # noqa: S301  # written by our own process
-    find_prepared_datasets(site.data)  # this new process has not met the custom datasets of the plan
+    find_prepared_datasets(site.data)  # registers the plan's custom datasets in this new process
     pipe = int(sys.argv[1])
     os.set_inheritable(pipe, False)  # the processes of a local Ray must not keep it open
     with os.fdopen(pipe, "w") as output:
@@ -59,7 +59,7 @@ def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
             yield from storage
             if not any(finding.state == "fail" for finding in storage):
                 yield from check_loader(workers, plan, site)
-            # NCCL would wait for a broken GPU, and its buffers could take the memory of a run on a busy one.
+            # NCCL would hang on a broken GPU, and on a busy GPU its buffers could take memory that a run needs.
             if all(finding.state == "ok" for finding in gpus):
                 yield from check_network(workers)
     except ConfigError as error:
@@ -67,19 +67,19 @@ def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
 
 
 def check_ray(site: Site) -> Finding:
-    """Report the size of the cluster and its lost nodes, unless a node has other packages than this machine."""
+    """Report the cluster's size and lost nodes; fail if a node's packages differ from this machine's."""
     if not site.is_local:
         try:
             check_all_nodes()
         except ConfigError as error:
-            return explain_error("ray", "", error, "set up the node like this machine")
+            return explain_error("ray", "", error, "install the same environment on the node as on this machine")
     alive = [node["NodeManagerHostname"] for node in ray.nodes() if node["Alive"]]
     cores = int(ray.cluster_resources().get("CPU", 0))
     gpus = int(ray.cluster_resources().get("GPU", 0))
     found = f"{pluralize(len(alive), 'node')}, {pluralize(cores, 'core')}, {pluralize(gpus, 'GPU')}"
-    lost = {node["NodeManagerHostname"] for node in ray.nodes()} - set(alive)  # Ray gives up a node that hangs
+    lost = {node["NodeManagerHostname"] for node in ray.nodes()} - set(alive)  # Ray drops a node that hangs
     if lost:
-        remedy = "start Ray there again, or continue with the others"
+        remedy = "restart Ray on the lost nodes, or continue without them"
         return Finding("warn", "ray", "", f"{found}; lost: {', '.join(sorted(lost))}", remedy)
     return Finding("ok", "ray", "", found)
 
@@ -95,30 +95,30 @@ def check_runs_fit(plan: Plan, site: Site) -> Finding:
         return explain_error("runs", "", error, "request more GPUs, or check HARNESS_DEVICES and HARNESS_THREADS")
     if plan.speeds.machine.memory_gb and not gpus.count:
         remedy = "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/cluster.md)"
-        return Finding("warn", "runs", "", "the profile is made for GPUs, but Ray has none", remedy)
+        return Finding("warn", "runs", "", "the profile is meant for GPUs, but the Ray cluster has none", remedy)
     if warning := describe_lack_of_memory(plan, resources, gpus.memory_gb):
-        return Finding("warn", "runs", "", warning, "if it does not, raise HARNESS_DEVICES")
+        return Finding("warn", "runs", "", warning, "if the run does not fit, increase HARNESS_DEVICES")
     if idle := describe_idle_gpus(nodes, site.threads):
         problem, remedy = idle
         return Finding("warn", "runs", "", problem, remedy)
-    return Finding("ok", "runs", "", f"{len(plan.missing)} to do, and each fits")
+    return Finding("ok", "runs", "", f"{len(plan.missing)} to do, and each fits on the cluster")
 
 
 def check_gpus(workers: Sequence[Worker]) -> list[Finding]:
     """Check that torch can compute on each GPU, and that nothing else fills its memory."""
     calls = {worker: partial(_try_gpu, worker.gpu) for worker in workers if worker.gpu is not None}
-    answers, findings = ask_workers(calls, "gpus", "check with `nvidia-smi` there that the GPU answers")
+    answers, findings = ask_workers(calls, "gpus", "check the GPU with `nvidia-smi` on that node")
     for worker, (name, free, total) in answers.items():
         if free < MIN_FREE_FRACTION * total:
             found = f"GPU {worker.gpu} has only {format_bytes(free)} of {format_bytes(total)} free"
-            findings.append(Finding("warn", "gpus", worker.host, found, "`nvidia-smi` shows who uses the rest"))
+            findings.append(Finding("warn", "gpus", worker.host, found, "`nvidia-smi` shows what is using it"))
         else:
             findings.append(Finding("ok", "gpus", worker.host, f"{name}, {format_bytes(total)}"))
     return merge_nodes(findings)
 
 
 def _try_gpu(number: int) -> tuple[str, int, int]:
-    """Compute on a GPU and make it that of this process; return its name, and its free and total bytes."""
+    """Test a GPU and make it the current device; return its name, and its free and total bytes."""
     require_gpu(f"cuda:{number}")
     torch.cuda.set_device(number)
     free, total = torch.cuda.mem_get_info()

@@ -1,4 +1,4 @@
-"""Check that all nodes share the home and the data with this machine, and can write there as runs do."""
+"""Check that all nodes share the results and data directories with this machine, and can write to them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from harness.launch.doctor.findings import STORAGE_LIMIT_S, Finding, call_with_t
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 from harness.launch.site import Site
 
-TAKEN_FILE = Path("taken", "file")  # written by this machine into the folder of a test, before the nodes look
+TAKEN_FILE = Path("taken", "file")  # the driver writes this file into the probe folder, and the nodes look for it
 
 
 def check_storage(workers: Sequence[Worker], site: Site) -> list[Finding]:
@@ -39,7 +39,7 @@ def _check_shared_folder(
         answers, failures = ask_workers(dict.fromkeys(workers, partial(test, probe)), "storage", remedy)
         call_with_time_limit(partial(shutil.rmtree, probe, ignore_errors=True), STORAGE_LIMIT_S)
     except OSError as error:
-        return [Finding("fail", "storage", variable, f"cannot be written: {error.strerror or error}", remedy)]
+        return [Finding("fail", "storage", variable, f"not writable: {error.strerror or error}", remedy)]
     findings = [replace(failure, found=f"{variable}: {failure.found}") for failure in failures]
     successes = [Finding("ok", "storage", worker.host, f"{variable} is shared and writable") for worker in answers]
     return successes + findings
@@ -52,29 +52,29 @@ def create_probe(folder: Path) -> Path:
 
 
 def try_writing(probe: Path) -> Path:
-    """Look for the file of the driver, and return a file of this node's own, written beside it."""
+    """Check that the driver's file is visible, then write a file from this node and return its path."""
     if not (probe / TAKEN_FILE).exists():
-        raise ConfigError("not shared with the machine of this command")
+        raise ConfigError("not shared with the machine that runs this command")
     file = probe / uuid.uuid4().hex / "file"
     write_json(file, "node")
     return file
 
 
 def try_leases(probe: Path) -> None:
-    """Try the two operations by which only one process gets a run: neither may replace what another has created."""
+    """Test the two operations that lock a run, linking and renaming: neither may overwrite an existing target."""
     file = try_writing(probe)
     try:
         link_once(file, file.with_name("link"))
     except OSError as error:
-        raise ConfigError(f"has no hard links ({error.strerror})") from None
+        raise ConfigError(f"does not support hard links ({error.strerror})") from None
     taken = probe / TAKEN_FILE
     if link_once(file, taken) or rename_once(file.parent, taken.parent):
-        raise ConfigError("a link or a renamed folder replaces an existing one, so two commands could take one run")
+        raise ConfigError("linking or renaming overwrites existing targets, so two commands could claim the same run")
 
 
 def _check_scratch(workers: Sequence[Worker], scratch: str) -> list[Finding]:
     """Check the folder for copies of datasets; without it, runs read the shared files."""
-    remedy = f"create {scratch} on each node's own disk, or set HARNESS_SCRATCH to another folder"
+    remedy = f"create {scratch} on each node's local disk, or set HARNESS_SCRATCH to another folder"
     answers, failures = ask_workers(dict.fromkeys(workers, partial(_try_scratch, scratch)), "storage", remedy)
     findings = [replace(failure, state="warn", found=f"HARNESS_SCRATCH: {failure.found}") for failure in failures]
     successes = [Finding("ok", "storage", worker.host, "HARNESS_SCRATCH is writable") for worker in answers]
@@ -84,5 +84,5 @@ def _check_scratch(workers: Sequence[Worker], scratch: str) -> list[Finding]:
 def _try_scratch(scratch: str) -> None:
     try:
         tempfile.TemporaryFile(dir=scratch).close()
-    except OSError as error:  # its own message has a random name, which would give each node a line
-        raise ConfigError(f"cannot be written: {error.strerror}") from None
+    except OSError as error:  # omit the random file name, so that identical findings can be merged
+        raise ConfigError(f"not writable: {error.strerror}") from None

@@ -1,4 +1,4 @@
-"""Start a process wherever a run would have a worker, and ask all of them at once."""
+"""Start a process wherever a run would have a worker, and query all of these processes in parallel."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class _Process:
 
 @dataclass(eq=False)
 class Worker:
-    """A process for one GPU of a node, or in a cluster without GPUs for a whole node.
+    """One process per GPU, or one per node in a cluster without GPUs.
 
     Attributes:
-        gpu: The number of its GPU within the node.
+        gpu: The index of the GPU within the node.
         threads: The cores that the worker of a run would have.
         is_lost: Whether it has died or hangs, so that later checks do not wait for it again.
 
@@ -72,7 +72,7 @@ def ask_workers(
         if answer not in ready:
             worker.is_lost = True
             ray.kill(worker.actor)
-            failures.append(Finding("fail", check, worker.host, f"no answer within {WORKER_LIMIT_S:g} s", remedy))
+            failures.append(Finding("fail", check, worker.host, f"no response within {WORKER_LIMIT_S:g} s", remedy))
             continue
         try:
             answers[worker] = ray.get(answer)
@@ -85,7 +85,7 @@ def ask_workers(
 
 
 def merge_nodes(findings: Iterable[Finding]) -> list[Finding]:
-    """Join equal findings in one line, such as that for `node1 +7`, so that one faulty node among many stands out."""
+    """Merge identical findings into one line (`node1 +7`), so that one faulty node among many stands out."""
     hosts_by_finding: dict[Finding, set[str]] = {}
     for finding in findings:
         hosts_by_finding.setdefault(replace(finding, where=""), set()).add(finding.where)
