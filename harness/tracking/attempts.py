@@ -3,7 +3,7 @@
 - A process prepares the folder of a new attempt under a hidden name, and then renames it to `attempt-N`. If several
   processes begin attempt N at the same time, only one of them succeeds.
 - An attempt ends when the file record.json is created in its folder, which is possible only once. Usually, the process
-  that executes the run creates record.json, with the results. If the process that executes a run seems to be dead,
+  that performs the run creates record.json, with the results. If that process seems to be dead,
   another process creates record.json as a link to started.json, and can then take over the run.
 - Attempt N + 1 begins only after attempt N has ended without a result, or with a result whose inputs have changed.
 
@@ -70,7 +70,7 @@ class TakenOverError(RunBusyError):
 
 
 class Attempt:
-    """An attempt of this process to execute a run; `record` is the record with which the attempt began."""
+    """This process's attempt at a run; `record` is the record with which the attempt began."""
 
     def __init__(self, folder: Path, record: Record) -> None:
         self.folder = folder
@@ -79,7 +79,7 @@ class Attempt:
 
     def raise_if_taken_over(self) -> None:
         """Raise TakenOverError if another process has taken over the run, because further work would be useless."""
-        with suppress(OSError):  # shared storage fails now and then
+        with suppress(OSError):  # shared storage can fail temporarily
             if is_listed(self.folder / RECORD_FILE):
                 raise self._taken_over_error()
 
@@ -103,8 +103,8 @@ def begin_attempt(
 
     If the run has already ended, return its record instead; if another process is working on the run, return None.
     `first_record` is called with the record from which the run continues, or None, and returns the record with which
-    the new attempt begins. A run starts from the beginning if it was retired, or if the digests of its `inputs` are not
-    those of its last attempt, which then keeps all its files.
+    the new attempt begins. A run starts from scratch if it was retired, or if the digests of its `inputs` have changed
+    since the last attempt. In both cases, the last attempt keeps all its files.
     """
     run_folder = runs.run_folder(key)
     previous_folder = runs.attempt_folder(key)
@@ -146,7 +146,7 @@ def begin_attempt(
 
 
 def must_start_again(record: Record, inputs: Mapping[str, str]) -> bool:
-    """Return whether nothing of a run's last attempt can be used, given the digests of the run's inputs."""
+    """Return whether a run must start from scratch, because it was retired or its inputs have changed."""
     return record.state == "retired" or inputs_differ(record.inputs, inputs)
 
 
@@ -181,8 +181,8 @@ def attempt_seems_over(folder: Path) -> bool:
 def end_idle_run(runs: RunsFolder, key: str, state: RunState, reason: str, rivals: str = "") -> None:
     """Record why a run ends without a result; change nothing if it has ended or a process still works on it.
 
-    Ray reports a killed process before it is gone, and one on another node is known to be dead only when its lease has
-    expired; this function waits for that.
+    This function waits until the process is known to be dead. Ray reports a killed process before it has exited, and a
+    process on another node counts as dead only once its lease has expired.
     """
     if find_busy_attempts([runs.attempt_folder(key)]):
         return
@@ -236,7 +236,7 @@ def _link_file(file: Path, name: Path) -> None:
         os.link(file, name)
     except FileNotFoundError:
         raise
-    except OSError:  # on some file systems, a file cannot have names in two folders
+    except OSError:  # some file systems do not support hard links across folders
         _copy_file(file, name)
 
 
@@ -262,4 +262,4 @@ def _deaths_message(previous_folder: Path) -> str:
     owner = read_lease(previous_folder)
     last = f"; the last one was process {owner.pid} on {owner.host}" if owner else ""
     problem = f"{MAX_DEATHS_IN_A_ROW} processes in a row died without saving a new checkpoint{last}"
-    return f"{problem}; find out why, then repeat the command"
+    return f"{problem}; fix the cause, then run the command again"

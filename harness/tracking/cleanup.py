@@ -1,6 +1,6 @@
 """Retire and restore runs, and find files that can be deleted without losing a result.
 
-A retired run keeps its files, but tables leave it out, and the next command that needs it executes it again.
+A retired run keeps its files but is excluded from tables, and the next command that needs the run repeats it.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from harness.tracking.records import (
     read_record_file,
 )
 
-FINISHED_FILE = "before_retirement.json"  # in the folder of an attempt, the record with which it had finished
-WRITE_REMEDY = "run this command as a user, and on a machine, that can write there"
+FINISHED_FILE = "before_retirement.json"  # in the attempt's folder; the final record from before it was retired
+WRITE_REMEDY = "run this command from an account and a machine with write access"
 
 
 # Retiring
 
 
 def retire_runs(runs: RunsFolder, keys: Collection[str], reason: str) -> list[Record]:
-    """Retire runs, and all that evaluate them or compare them with other candidates; return their new records."""
+    """Retire runs, and the evaluation and selection runs that depend on them; return the new records."""
     chosen = [record for record in _read_valid_records(runs) if {record.key, *_list_input_keys(record)} & set(keys)]
     retired = []
     for record in chosen:
@@ -58,9 +58,9 @@ def retire_runs(runs: RunsFolder, keys: Collection[str], reason: str) -> list[Re
 
 
 def restore_runs(runs: RunsFolder, keys: Collection[str]) -> list[Record]:
-    """Give retired runs their results back, with the evaluations that were retired with them; return their records.
+    """Restore retired runs, and the evaluations that were retired with them; return their records.
 
-    A repetition that has begun since is set aside, and one that has finished stays.
+    An unfinished rerun is set aside. If a rerun has finished, it is kept and the retired result is not restored.
     """
     retirements = _find_retirements(runs)
     named = {one.finished.key for one in retirements}.intersection(keys)
@@ -107,7 +107,7 @@ def _find_retirements(runs: RunsFolder) -> list[_Retirement]:
 
 
 def _read_valid_records(runs: RunsFolder) -> list[Record]:
-    """Return all records that are not damaged; unlike `read_all`, raise a failure of the storage."""
+    """Return all valid records; unlike `read_all`, propagate storage errors."""
     keys = runs.keys()
     records = []
     for key in keys:
@@ -135,11 +135,11 @@ def _explain_write_error(runs: RunsFolder) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise ConfigError(f"{runs.path} cannot be written ({error.strerror}); {WRITE_REMEDY}") from None
+        raise ConfigError(f"{runs.path} is not writable ({error.strerror}); {WRITE_REMEDY}") from None
 
 
 def _delete_features(runs: RunsFolder, record: Record) -> None:
-    """Delete the cached features that an evaluation may have used, or its repetition would give the same result."""
+    """Delete the cached features that an evaluation may have used, so that a rerun recomputes them."""
     if "subject" in record.spec:
         folder = runs.attempt_folder(record.spec["subject"]) / FEATURES_FOLDER
         for file in folder.glob(f"{record.spec['data']['dataset']}-*.safetensors"):
@@ -181,11 +181,11 @@ def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
 
 
 def find_last_states(runs: RunsFolder, keys: Iterable[str]) -> Iterator[Garbage]:
-    return _find_in_attempts(runs, keys, STATE_FILE, "a last state; results and encoder stay")
+    return _find_in_attempts(runs, keys, STATE_FILE, "final training state; the results and the encoder are kept")
 
 
 def find_snapshots(runs: RunsFolder, keys: Iterable[str]) -> Iterator[Garbage]:
-    return _find_in_attempts(runs, keys, SNAPSHOTS_FOLDER, "snapshots; results and the final encoder stay")
+    return _find_in_attempts(runs, keys, SNAPSHOTS_FOLDER, "snapshots; the results and the final encoder are kept")
 
 
 def _find_in_attempts(runs: RunsFolder, keys: Iterable[str], name: str, why: str) -> Iterator[Garbage]:
@@ -226,7 +226,7 @@ def _find_leftovers(runs: RunsFolder, key: str, record: Record | None) -> Iterat
     last_attempt = runs.attempt_folder(key)
     for place in sorted({folder, last_attempt, last_attempt / SNAPSHOTS_FOLDER}):
         for path in sorted(stale_temporary_files(place)):
-            yield measure_garbage(path, "half-written by a process that was killed")
+            yield measure_garbage(path, "partially written by a process that was killed")
     for path in sorted(folder.glob(f"attempt-*/{CHECKPOINTS_FOLDER}")):
         if path.parent != last_attempt:
             yield measure_garbage(path, "checkpoints of an earlier attempt")
@@ -236,7 +236,7 @@ def _find_leftovers(runs: RunsFolder, key: str, record: Record | None) -> Iterat
 
 
 def _find_caches(runs: RunsFolder, records: dict[str, Record | None]) -> Iterator[Garbage]:
-    """Yield the features of images, and the networks of candidates among which the best has been chosen."""
+    """Yield cached features, and the weights of candidates whose selection run has finished."""
     decided = set()
     for record in records.values():
         if record is not None and record.state == "done":
@@ -244,6 +244,6 @@ def _find_caches(runs: RunsFolder, records: dict[str, Record | None]) -> Iterato
     for key in records:
         attempt = runs.attempt_folder(key)
         if key in decided and (attempt / NETWORK_FILE).exists():
-            yield measure_garbage(attempt / NETWORK_FILE, "the best candidate has been chosen")
+            yield measure_garbage(attempt / NETWORK_FILE, "candidate weights; model selection has finished")
         if (attempt / FEATURES_FOLDER).exists():
-            yield measure_garbage(attempt / FEATURES_FOLDER, "features, which are computed again if needed")
+            yield measure_garbage(attempt / FEATURES_FOLDER, "cached features; recomputed when needed")

@@ -1,9 +1,8 @@
-"""Identify the code that computes a run: its git commit, and a digest of the files that do its arithmetic.
+"""Identify the code that computes a run: its git commit, and a digest of the files that affect its results.
 
-The key of a run identifies its settings, and the digest identifies the code that computed its results: the files that
-all runs share, those of its own kind, and the facts of its dataset. Docstrings, comments, formatting, and
-estimates of cost and memory do not count. The readers of datasets are left out, because a run records a digest of the
-prepared images themselves.
+The run key identifies the settings, and the digest identifies the code. The digest covers the files that all runs
+share, the files for this kind of run, and the dataset's metadata. Docstrings, comments, formatting, and cost and
+memory estimates are ignored. Dataset readers are excluded, because a run records a digest of the prepared images.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from harness.specs.datasets import is_public, original_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder
 
-# A pattern names a module, or a package with all its modules. With `!`, it leaves them out; the last match decides.
+# A pattern names a module, or a package with all its modules. A leading `!` excludes; the last match wins.
 SHARED_FILES = (
     "data/augmentation",
     "data/loading",
@@ -50,7 +49,7 @@ SHARED_FILES = (
     "models/interop/backbones",
     "models/interop/libraries",
     "models/interop/resnets",
-    # These specs derive numbers from their settings, such as the number of updates or the peak learning rate.
+    # These specs derive numbers from their settings, such as the number of steps or the peak learning rate.
     "specs/datasets",
     "specs/encoders",
     "specs/pretraining",
@@ -58,23 +57,23 @@ SHARED_FILES = (
     "specs/views",
     "training",
 )
-PRETRAINING_FILE = "execution/pretrain"  # an edit to its monitors, kNN and the online score, is worth no repetition
-SCORING_FILE = "evaluation/classification"  # which gives a supervised pretraining its accuracy
+PRETRAINING_FILE = "execution/pretrain"  # the monitors (kNN, online score) are left out: edits there need no rerun
+SCORING_FILE = "evaluation/classification"  # computes the accuracy of a supervised pretraining run
 EVALUATION_FILES = ("evaluation", "data/loading/dense", "execution/evaluate", "specs/base", "specs/choice")
 COSTS_MODULE = "harness.specs.costs"
 COST_TYPES = re.compile(r"\b(CostTable|WorkloadShape)\b")  # a function with these in its signature is an estimate
-CODE_FOLDER = "code"  # in HARNESS_HOME; it has the hash of each file for every digest with which a run has begun
+CODE_FOLDER = "code"  # in HARNESS_HOME; stores the per-file hashes behind each code digest
 UNKNOWN_FILES = "files unknown"
 MOST_NAMED_FILES = 3
 
 
 def code_digest(spec: RunSpec) -> str:
-    """Return the digest of the installed code that computes a run; a choice has that of its candidates."""
+    """Return the digest of the installed code that computes a run; a selection run uses its candidates' digest."""
     return _digest(hash_code(spec))
 
 
 def hash_code(spec: RunSpec) -> dict[str, str]:
-    """Return a hash of each file that computes a run, and of the facts of its dataset."""
+    """Return a hash of each file that computes a run, and of the dataset's metadata."""
     return hash_files(PACKAGE_FOLDER, list_patterns(spec)) | _hash_facts(spec.data.dataset)
 
 
@@ -100,7 +99,7 @@ def list_patterns(spec: RunSpec) -> tuple[str, ...]:
 
 
 def remember_code(runs: RunsFolder, spec: RunSpec) -> None:
-    """Keep the hashes of a run's files in the home; without them, only the list of changed files is lost."""
+    """Save a run's file hashes in the results directory. They are only needed to list changed files later."""
     with suppress(OSError):
         file = _code_file(runs, code_digest(spec))
         if not file.exists():
@@ -108,9 +107,9 @@ def remember_code(runs: RunsFolder, spec: RunSpec) -> None:
 
 
 def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFolder | None) -> tuple[str, ...]:
-    """Return the installed files and packages that differ from those of a run; only its home knows their names.
+    """Return the files and packages that have changed since a run. Without `runs`, their names are unknown.
 
-    `specs` has the spec of the run, and those of its candidates.
+    `specs` must contain the specs of the run and of its candidates.
     """
     spec = specs[record.key]
     if isinstance(spec, ChoiceSpec):
@@ -128,7 +127,7 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFold
             changed.add(UNKNOWN_FILES)
             continue
         for name, hashed in hash_code(spec).items():
-            if earlier.get(name, hashed) != hashed:  # a new file computes nothing until a changed one imports it
+            if earlier.get(name, hashed) != hashed:  # a new file has no effect until a changed file imports it
                 changed.add(name)
         removed = earlier.keys() - read_sources(PACKAGE_FOLDER).keys()  # such as a module that became a package
         changed.update(name for name in removed if name.endswith(".py"))
@@ -136,7 +135,7 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFold
 
 
 def _find_changed_packages(record: Record) -> Iterator[str]:
-    """Yield the packages of a run's method or encoder that have another version here, without importing them."""
+    """Yield the packages of a run's method or encoder whose installed version differs, without importing them."""
     for pin in record.packages.split():
         name, _, version = pin.partition("==")
         with suppress(metadata.PackageNotFoundError):  # it may be installed only on the cluster
@@ -145,7 +144,7 @@ def _find_changed_packages(record: Record) -> Iterator[str]:
 
 
 def name_files(files: Iterable[str]) -> str:
-    """Return the first of these files, and the number of the others."""
+    """List the first few files, followed by a count of the rest."""
     names = sorted(set(files))
     if len(names) > MOST_NAMED_FILES:
         names[MOST_NAMED_FILES:] = [f"{len(names) - MOST_NAMED_FILES} more"]
@@ -164,7 +163,7 @@ def current_commit() -> str:
 
 
 def _checkout_commit(root: Path) -> str:
-    """Return the commit of the repository that contains this folder, or an empty text if there is none."""
+    """Return the commit of the repository that contains this folder, or an empty string if there is none."""
     repositories = [folder for folder in (root, *root.parents) if (folder / ".git").exists()]
     checkout = repositories[0] if repositories else root
     # The checkout may belong to another user, as in a container. Git refuses to read another user's repository,
@@ -216,7 +215,7 @@ def _is_estimate(statement: ast.stmt) -> bool:
 
 
 def _hash_facts(dataset: str) -> dict[str, str]:
-    """Return a hash of the facts that a dataset's reader declares; those of custom images follow from their key."""
+    """Hash the metadata that a dataset's reader declares; for custom datasets, the run key already covers it."""
     if not is_public(dataset):
         return {}
     return {f"the facts of {dataset}": _digest(asdict(original_facts(dataset)))}

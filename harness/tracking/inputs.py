@@ -1,15 +1,15 @@
-"""Say what a run is made from, and find the results whose inputs have changed since.
+"""Identify the inputs of a run, and find the results whose inputs have changed.
 
-A key names the encoder, the candidates and the dataset of a run, but not their content: a pretraining can be deleted
-and executed again, and a dataset can be prepared again from other files. A record therefore holds a digest of each
-input, under one of these names:
+A run key identifies the encoder, the candidates and the dataset of a run, but not their content: a pretraining run can
+be deleted and repeated, and a dataset can be prepared again from different files. A record therefore stores a digest
+of each input, under one of these names:
 
-- `run:KEY`: the `output` in the record of a pretraining or a candidate; empty if that run has recorded none.
+- `run:KEY`: the `output` in the record of a pretraining or candidate run; empty if that run has recorded none.
 - `dataset:NAME:VERSION:SPLIT_ID:STORE:PART`: a part of a prepared dataset. `train` stands for the images and labels of
   the train and valid splits, `test` for those of the test split, and any other part for a list such as `simclr-1`.
 - `method` and `imported`: the file of a custom method, and the weights of an imported encoder. They cannot change,
   because the key depends on them, and a run checks them when it loads them.
-- `scored`: the test split on which the classifier of a pretraining was scored. If the test split changes, only these
+- `scored`: the test split on which a pretraining run's classifier was scored. If the test split changes, only these
   scores are outdated; the encoder stays valid.
 
 Only recorded digests are compared, so no weights or images are read.
@@ -44,7 +44,7 @@ from harness.tracking.records import (
 
 # the state in which a finished run is shown if its inputs have changed; no record has this state
 OUTDATED: Final = "outdated"
-# the fields by which both a spec and a manifest say which dataset they mean
+# the fields that identify a dataset, in both specs and manifests
 DATASET_FIELDS = ("dataset", "version", "split_id", "store")
 SCORED_INPUT = "scored"
 _RUN_INPUT = re.compile(r"run:([0-9a-f]+)")
@@ -78,7 +78,7 @@ def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
 
 
 def inputs_differ(recorded: Mapping[str, str], current: Mapping[str, str]) -> bool:
-    """Return whether another input has taken the place of a recorded one; an input that is missing now has not."""
+    """Return whether any recorded input has been replaced; a missing input does not count as replaced."""
     return any(current.get(name) and current[name] != digest for name, digest in recorded.items())
 
 
@@ -125,13 +125,13 @@ def find_usual_splits(inputs: Iterable[str]) -> dict[str, str]:
             dataset, split_id = match.groups()
             counts[dataset, split_id] += 1
     rarest_first = sorted(counts, key=lambda pair: counts[pair])
-    return dict(rarest_first)  # of the pairs of a dataset, the last one stays
+    return dict(rarest_first)  # the last (most frequent) pair of each dataset wins
 
 
 def output_digest(record: Record) -> str:
-    """Return the digest of what a run has made, given a record whose `output` is the hash of the weights it has saved.
+    """Return the digest of a run's output, given a record whose `output` is the hash of the saved weights.
 
-    For a pretraining, this is the hash of its encoder alone, so that the same weights keep their evaluations.
+    For a pretraining run, this is just the encoder's hash, so that evaluations of identical weights stay valid.
     """
     if record.kind == "pretrain" and record.state == "done":
         return record.output
@@ -141,9 +141,9 @@ def output_digest(record: Record) -> str:
 class InputCheck:
     """Finds the finished runs that are outdated; it reads each run and each dataset only once.
 
-    A run is outdated unless all runs from which it was made are finished, have the recorded output, and are not
-    outdated themselves. It is also outdated if its dataset has other content now. A dataset that is not at hand makes
-    no run outdated, because results are often read on other machines, or after the images were deleted.
+    A run is up to date if all its input runs are finished, have the recorded output and are up to date themselves, and
+    if its dataset's content is unchanged. An unavailable dataset does not make a run outdated, because results are
+    often read on other machines, or after the images were deleted.
     """
 
     def __init__(self, find_run: Callable[[str], Record | None], datasets: Path | None) -> None:
@@ -166,9 +166,9 @@ class InputCheck:
         return False
 
     def list_outdated_scores(self, run: Record) -> list[str]:
-        """Return the scores of a pretraining's classifier, unless they were computed on the present test split.
+        """Return the classifier scores of a pretraining run that were not computed on the current test split.
 
-        Version 0.4 did not record the test split, so its scores count as outdated wherever the dataset is at hand.
+        Version 0.4 did not record the test split, so its scores count as outdated wherever the dataset is available.
         """
         scores = [name for name in CLASSIFIER_SCORES if name in run.results]
         if not scores or run.state != "done":
@@ -213,7 +213,7 @@ def drop_classifier_scores(record: Record) -> Record:
 
 
 def needs_rescoring(runs: RunsFolder, record: Record, check: InputCheck | None = None) -> bool:
-    """Return whether a finished pretraining has outdated scores, and a saved classifier that can renew them."""
+    """Return whether a finished pretraining run has outdated scores, and a saved classifier to recompute them."""
     check = check or InputCheck(runs.read, runs.datasets)
     if not check.list_outdated_scores(record):
         return False

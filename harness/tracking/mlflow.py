@@ -1,10 +1,11 @@
 """Show experiments in MLflow, and read their results from there.
 
-An experiment of one home at a profile is one MLflow experiment, which is found by its tags, so people may rename it.
-Each cell and seed is one MLflow run, here called a row (mlflow_rows.py). One more has the definition and the tables.
+Each combination of experiment, profile and results directory is one MLflow experiment. It is identified by its tags,
+so users may rename it. Each cell and seed is one MLflow run, here called a row (mlflow_rows.py). An additional MLflow
+run holds the experiment's definition and tables.
 
-Records are the log from which MLflow is filled. Sending compares each row with its records, and adds what is missing,
-so it can be interrupted, repeated, and done by several commands at once. Nothing in MLflow is ever deleted.
+The records are the source of truth. Syncing compares each row with its records and adds what is missing, so it can be
+interrupted, repeated, or run by several commands at once. Nothing in MLflow is ever deleted.
 """
 
 from __future__ import annotations
@@ -96,12 +97,12 @@ Item = TypeVar("Item")
 
 
 class RefusedError(TrackingError):
-    """Raised if MLflow answers, but does not take a row."""
+    """Raised if MLflow is reachable but rejects a row."""
 
 
 @dataclass(frozen=True)
 class StoredExperiment:
-    """An experiment as one home has sent it: its current rows, and its definition unless it is a paper's table."""
+    """An experiment as synced from one results directory: its current rows and, if it is custom, its definition."""
 
     copies: dict[str, Copy]
     definition: str
@@ -109,26 +110,26 @@ class StoredExperiment:
 
     @property
     def last_start_unix_s(self) -> float:
-        """Return when the newest of its runs was started; a foreign record may have a time that is no date."""
+        """Return the start time of the newest run, ignoring invalid timestamps in untrusted records."""
         starts = [copy.record.started_unix_s for copy in self.copies.values()]
         return max((start for start in starts if 0 < start < 1e10), default=0.0)
 
     @property
     def defined_unix_s(self) -> float:
-        """Return when it was saved; if that is unknown, as for a paper's table, when its newest run was started."""
+        """Return when the experiment was saved; if unknown (as for a paper's table), when its newest run started."""
         saved = self.tags.get("harness.saved", "")
         return float(saved) if re.fullmatch(r"\d{1,10}\.\d+", saved) else self.last_start_unix_s
 
 
 class Mlflow:
-    """The experiments of one person in an MLflow server or a SQLite file.
+    """The experiments of one user in an MLflow server or a SQLite file.
 
     Every method raises TrackingError if MLflow cannot be used.
 
     Args:
         uri: the address of the server or the SQLite file.
-        home: the folder whose results are sent.
-        owner: the person; by default, MLflow's account or else the login. A SQLite file has no owners.
+        home: the results directory to sync.
+        owner: the user; defaults to the MLflow account, or else the login name. A SQLite file has no owners.
 
     """
 
@@ -149,7 +150,7 @@ class Mlflow:
 
     @cached_property
     def _home_id(self) -> str:
-        """Return what tells this home from all others, also from its copies; empty for the file that moves with it."""
+        """Return an id unique to this results directory, even among copies; empty if the database is inside it."""
         if self._file and self._file.parent == self._home:
             return ""
         file = self._home / HOME_ID_FILE
@@ -158,7 +159,7 @@ class Mlflow:
                 create_json_once(file, uuid.uuid4().hex)
             return short_digest(read_file(file) + os.fsencode(self._home.resolve()))
         except OSError as error:
-            raise TrackingError(f"MLflow needs {file}, which cannot be used ({error.strerror})") from error
+            raise TrackingError(f"cannot access {file}, which is needed for MLflow ({error.strerror})") from error
 
     # Sending
 
@@ -167,14 +168,14 @@ class Mlflow:
     ) -> dict[str, Copy]:
         """Send the rows that differ from their records, and return the records as MLflow then has them.
 
-        `defined` is what the name of the experiment means now. `asked` may have further rows, such as those of a job
-        that was submitted before the name got another meaning.
+        `defined` is the experiment's current definition. `asked` may have additional rows, for example from a job that
+        was submitted before the experiment was redefined.
         """
         experiment_id = self._open_experiment(defined)
         places = list_places(defined, asked)
         stored = defaultdict[str, list[Run]](list)
         for run in self._search_runs(experiment_id):
-            row_id = run.data.tags.get(ROW_TAG, "")  # people may add runs of their own
+            row_id = run.data.tags.get(ROW_TAG, "")  # users may add their own MLflow runs
             stored[row_id].append(run)
             if row_id not in places and row_id not in (FILES_ROW, ""):
                 self._hide_run(run, NOT_DEFINED)
@@ -192,7 +193,7 @@ class Mlflow:
         return self._parse_rows(complete, warn)
 
     def send_rows(self, defined: ExpandedTable, asked: ExpandedTable, runs: RunsFolder, warn: Warn) -> None:
-        """Send the few rows of `asked`, without listing all others."""
+        """Send only the rows of `asked`, without listing the experiment's other rows."""
         experiment_id = self._open_experiment(defined)
         places = list_places(defined, asked)
         for replicate in asked.replicates:
@@ -200,7 +201,7 @@ class Mlflow:
                 self._send_row(experiment_id, places[identify_row(replicate)], runs)
 
     def tag_lost_rows(self, runs: RunsFolder) -> None:
-        """Tag the rows whose results the home no longer has, also in experiments without a definition."""
+        """Tag the rows whose results are gone from the results directory, even in experiments without a definition."""
         for experiment in self.list_experiments().values():
             results = Results(runs)
             for run in self._search_runs(experiment.experiment_id, IS_CURRENT):
@@ -209,7 +210,7 @@ class Mlflow:
         self._has_tagged_lost_rows = True
 
     def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
-        """Make files the artifacts of an experiment, by their names, unless MLflow has no row of it."""
+        """Upload files as an experiment's artifacts; do nothing if the experiment is not in MLflow."""
         experiment = self._find_experiment(expansion)
         if experiment is None:
             return
@@ -249,7 +250,7 @@ class Mlflow:
                 else:
                     self.rows_sent += 1
                     return run
-        raise RefusedError(f"MLflow at {mask_secrets(self.uri)} refuses a row of {place.replicate.cell}: {reason}")
+        raise RefusedError(f"MLflow at {mask_secrets(self.uri)} rejected a run of {place.replicate.cell}: {reason}")
 
     def _open_experiment(self, expansion: ExpandedTable) -> str:
         """Return the id of an experiment, which is created if necessary."""
@@ -270,7 +271,7 @@ class Mlflow:
                 try:
                     name = f"{title} {number}" if number > 1 else title
                     return str(client.create_experiment(name, location, tags | origin))
-                except MlflowException as error:  # another home has this name, or another command was faster
+                except MlflowException as error:  # the name is taken by another results directory or concurrent command
                     if error.error_code != "RESOURCE_ALREADY_EXISTS":
                         raise
                     number += 1
@@ -282,26 +283,26 @@ class Mlflow:
     # Reading
 
     def list_experiments(self) -> dict[tuple[str, str], Experiment]:
-        """Return the experiments of this home, by their profiles and their names."""
+        """Return the experiments of this results directory, by profile and name."""
         found = [one for one in self._search_experiments() if one.tags.get("harness.home", "") == self._home_id]
         return {(one.tags.get("harness.profile", ""), one.tags["harness.name"]): one for one in found}
 
     def list_pages(self) -> dict[str, str]:
-        """Return the page of each experiment by its name, as the end of an address in the web interface."""
+        """Return the URL fragment of each experiment's page in the MLflow UI, by experiment name."""
         options = f"workflowType=machine_learning&viewStateShareKey={VIEW_NAME}"  # the default is for language models
         return {one.name: f"#/experiments/{one.experiment_id}/runs?{options}" for one in self._search_experiments()}
 
     def read_experiments(self, profile: str, warn: Warn) -> dict[str, StoredExperiment]:
-        """Return for each name the experiment that was defined last, by any home; if possible, one at this profile."""
+        """Return the latest experiment of each name from any results directory, preferring the given profile."""
         found = []
         for experiment in self._search_experiments():
             stored = self._read_experiment(experiment, warn)
             if stored.copies:
                 found.append(stored)
         if not found and self._owner:
-            remedy = "end the address with #NAME to read those of another account"
+            remedy = "append #NAME to the URI to read another account's runs"
             warn(f"MLflow at {mask_secrets(self.uri)} has no runs of {self._owner}; {remedy}")
-        found.sort(key=lambda one: one.last_start_unix_s)  # decides between copies of a home, which share a definition
+        found.sort(key=lambda one: one.last_start_unix_s)  # breaks ties between copies of a results directory
         found.sort(key=lambda one: (one.tags.get("harness.profile") == profile, one.defined_unix_s))
         return {one.tags["harness.name"]: one for one in found}
 
@@ -313,7 +314,7 @@ class Mlflow:
                 try:
                     definition = self._read_artifact(run, DEFINITION_FILE)
                 except TrackingError as error:
-                    warn(f"{error}; the definition of {experiment.name} is left out")
+                    warn(f"{error}; skipping the definition of {experiment.name}")
         return StoredExperiment(self._parse_rows(runs, warn), definition, experiment.tags)
 
     def _read_artifact(self, run: Run, name: str) -> str:
@@ -324,28 +325,28 @@ class Mlflow:
             else:
                 folder = self._find_local_artifacts(run)
             if not shared_path_exists(folder / name):
-                raise TrackingError(f"{self._artifacts} lacks the artifacts of MLflow at {mask_secrets(self.uri)}")
+                raise TrackingError(f"{self._artifacts} is missing the artifacts of MLflow at {mask_secrets(self.uri)}")
             return (folder / name).read_text(encoding="utf-8", errors="replace")
 
     def _find_local_artifacts(self, run: Run) -> Path:
-        """Return our own folder for a run's artifacts; the one that a moved or foreign database names may be any."""
+        """Return the local artifact folder of a run. The path in the database is ignored: it could point anywhere."""
         return self._artifacts / quote(run.info.run_id, safe="") / "artifacts"
 
     def _open_served_artifacts(self, run: Run) -> MlflowArtifactsRepository:
-        """Return a run's artifacts on the server; MLflow's client would go to any folder or host, with the password."""
+        """Open a run's artifacts on the server only; MLflow's client would follow any URI, and send the password."""
         if not SERVED_ARTIFACTS.fullmatch(run.info.artifact_uri):
             where = f"MLflow at {mask_secrets(self.uri)}"
-            raise TrackingError(f"{where} keeps artifacts elsewhere than under mlflow-artifacts:/")
+            raise TrackingError(f"{where} stores artifacts outside mlflow-artifacts:/, which is not supported")
         return MlflowArtifactsRepository(run.info.artifact_uri, self.uri)
 
     def _parse_rows(self, runs: Sequence[Run], warn: Warn) -> dict[str, Copy]:
-        """Return the records in rows by their keys."""
+        """Return the records stored in these rows, by run key."""
         copies = {}
         for run in runs:
             try:
                 records = unpack_records(run)
             except (RecursionError, ValueError):
-                warn(f"the tags of the run {run.info.run_name} in MLflow are damaged; it is left out")
+                warn(f"skipping the MLflow run {run.info.run_name}, because its tags are corrupt")
                 continue
             for record in records:
                 names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
@@ -405,13 +406,13 @@ class Mlflow:
         """Yield MLflow's client, and turn all of its errors into TrackingError."""
         where = f"MLflow at {mask_secrets(self.uri)}"
         if not (self._is_server or self.uri.startswith(SQLITE_PREFIX)):  # a locked database would wait for ever
-            raise TrackingError(f"{where} is no http address and no SQLite file, so it needs `mlflow server` in front")
+            raise TrackingError(f"{where}: not an HTTP(S) or SQLite URI; connect through `mlflow server` instead")
         try:
             with ExitStack() as stack:
                 if self._file:
                     # MLflow itself would try for minutes
                     if (writes or not shared_path_exists(self._file)) and not _is_writable(self._file):
-                        raise TrackingError(f"{where} cannot be written")
+                        raise TrackingError(f"{where} is not writable")
                     stack.enter_context(_open_sqlite_file(self._file))
                 if self._client is None:
                     self._client = MlflowClient(connection_uri(self.uri))
@@ -419,9 +420,9 @@ class Mlflow:
         except (MlflowException, SQLAlchemyError, OSError) as error:
             if isinstance(error, MlflowException) and error.get_http_status_code() in (401, 403):
                 remedy = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
-                raise TrackingError(f"{where} refuses this account: {remedy}") from error
-            reason = mask_secrets(_find_cause(error))  # before it is cut, or a part of a password might stay
-            raise TrackingError(f"{where} does not answer: {textwrap.shorten(reason, 120)}") from error
+                raise TrackingError(f"{where} denied access: {remedy}") from error
+            reason = mask_secrets(_find_cause(error))  # mask before truncating, or part of a password might remain
+            raise TrackingError(f"{where} is unavailable: {textwrap.shorten(reason, 120)}") from error
 
 
 def _name_file_tag(name: str) -> str:
@@ -442,8 +443,8 @@ def _skip_faulty_row(warn: Warn) -> Iterator[None]:
         yield
     except (RecordError, RefusedError) as error:
         warn(str(error))
-    except OSError as error:  # shared storage fails now and then
-        warn(f"{error.filename} cannot be read at the moment ({error.strerror}); MLflow gets its run later")
+    except OSError as error:  # shared storage can fail temporarily
+        warn(f"{error.filename} cannot be read at the moment ({error.strerror}); the run will be sent to MLflow later")
 
 
 def _find_runs(client: MlflowClient, experiment_id: str, row_id: str) -> list[Run]:
@@ -455,7 +456,7 @@ def _create_run(client: MlflowClient, experiment_id: str, row_id: str, name: str
 
 
 def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: RunsFolder | None) -> Run | None:
-    """Complete the run of a row, hide the other runs of its place, and return it as MLflow then has it."""
+    """Update a row's MLflow run, hide the other runs for the same cell and seed, and return the updated run."""
     row_id = identify_row(place.replicate)
     stored = _find_runs(client, experiment_id, row_id)
     results = Results(runs)  # read after MLflow, so that no other command has sent newer records
@@ -474,7 +475,7 @@ def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: R
     curves = row.read_curves()
     missing = [Param(name, value) for name, value in row.list_parameters().items() if name not in run.data.params]
     client.log_batch(run_id, params=missing)
-    # MLflow ignores a point that it has already, with the same time, update and value
+    # MLflow ignores duplicate points (same time, step and value)
     client.log_batch(run_id, metrics=[*list_unsent(run, curves), *row.scores.values()])
     if row.status in ("RUNNING", "SCHEDULED"):
         client.update_run(run_id, row.status)
@@ -506,7 +507,7 @@ def _is_writable(file: Path) -> bool:
     return folder.is_dir() and os.access(folder, os.W_OK)
 
 
-_sqlite_engines: set[Engine] = set()  # those that may have a file open; MLflow's client has no way to close it
+_sqlite_engines: set[Engine] = set()  # engines that may have a file open, which MLflow's client cannot close
 
 
 @event.listens_for(Engine, "engine_connect")
@@ -517,7 +518,7 @@ def _remember_engine(connection: Connection) -> None:
 
 @contextmanager
 def _open_sqlite_file(file: Path) -> Iterator[None]:
-    """Take a turn with a SQLite file, create it if necessary, and close it before another host gets its turn."""
+    """Lock a SQLite file, create it if necessary, and close it before releasing the lock."""
     make_folder(file.parent)
     with take_turn(file):
         if not shared_path_exists(file):
@@ -532,7 +533,7 @@ def _open_sqlite_file(file: Path) -> Iterator[None]:
 
 
 def _create_sqlite_file(file: Path) -> None:
-    """Create a SQLite file with all its tables or not at all, because MLflow cannot complete a half-made one."""
+    """Create a SQLite file and its tables atomically, because MLflow cannot repair a partly created database."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         MlflowClient(f"{SQLITE_PREFIX}{folder}/empty.db").search_experiments(max_results=1)
         content = Path(folder, "empty.db").read_bytes()

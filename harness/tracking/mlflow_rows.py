@@ -1,11 +1,11 @@
-"""Say what MLflow should show of a cell and seed, and compare that with what it has; mlflow.py does the sending.
+"""Build the MLflow run for each cell and seed, and compare it with what MLflow has stored; mlflow.py sends it.
 
-Each cell and seed is one MLflow run, here called a row, which joins a pretraining and its evaluation: their settings
-are its parameters, their curves and scores its metrics, and their records its tags. In this file, `row` is what MLflow
-should have, and `run` is what it has.
+Each cell and seed is one MLflow run, here called a row, which combines a pretraining run and its evaluation. Settings
+become parameters, curves and scores become metrics, and records become tags. In this file, `row` is the desired state,
+and `run` is the state stored in MLflow.
 
-A row belongs to one result, and is only added to. A pretraining or evaluation that is made anew, or gets another test
-score, gets a new row, and the earlier one stays, with the reason in its tag CURRENT_TAG.
+A row belongs to one result and is append-only. A run that is repeated, or whose test score changes, gets a new row.
+The earlier row is kept, with the reason in its CURRENT_TAG.
 
 Only mlflow.py imports this file, after it has configured MLflow's client.
 """
@@ -31,7 +31,7 @@ from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricLog, MetricPoint, Record, parse_record
 from harness.tracking.results import Results, list_scores
 
-ROW_TAG = "harness.row"  # the cell, seed and evaluation of a row, which people may rename
+ROW_TAG = "harness.row"  # identifies a row by cell, seed and evaluation, because users may rename rows
 CREATED_TAG = "harness.created"
 CURRENT_TAG = "harness.current"  # CURRENT, or why the saved view and `--from` skip the row
 CURRENT = "yes"
@@ -42,7 +42,7 @@ ROLES = ("encoder", "evaluation")
 POINTS_TAG = "harness.thinned_points"
 STEP_GROWTH = 1.05  # a brief point is sent if its step is at least this multiple of the step of the last point sent
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
-OUTDATED_TAG = "harness.outdated"  # the keys of those runs; only their home can compare them with the datasets
+OUTDATED_TAG = "harness.outdated"  # keys of outdated runs, which only the sender can check against the datasets
 CHARTED_CURVES = ("pretrain.loss", "pretrain.spread")
 MAX_CHARACTERS = 5000  # of a tag or a parameter; every store accepts this many
 STATUS_BY_STATE = {
@@ -57,7 +57,7 @@ STATUS_BY_STATE = {
 
 
 class Place(NamedTuple):
-    """A cell and seed of an experiment; `standing` says whether its present definition has it."""
+    """A cell and seed of an experiment; `standing` says whether it is in the experiment's current definition."""
 
     expansion: ExpandedTable
     replicate: CellReplicate
@@ -65,7 +65,7 @@ class Place(NamedTuple):
 
 
 def list_places(defined: ExpandedTable, asked: ExpandedTable) -> dict[str, Place]:
-    """Return the places of what the name of an experiment means, and of what a command has asked for, by their ids."""
+    """Return the cells and seeds of the current definition and of the command's request, by row id."""
     places = {identify_row(one): Place(asked, one, NOT_DEFINED) for one in asked.replicates}
     return places | {identify_row(one): Place(defined, one, CURRENT) for one in defined.replicates}
 
@@ -91,7 +91,7 @@ class Row:
         return round(1000 * max(record.ended_unix_s or record.started_unix_s for record in self.records))
 
     def list_parameters(self) -> dict[str, str]:
-        """Return its settings, and the start of each of its runs, which tells a result from a repetition."""
+        """Return the row's settings, and its runs' start times, which distinguish a result from a rerun."""
         replicate = self.replicate
         settings = {**replicate.settings, "cell": replicate.cell, "seed": replicate.seed}
         settings |= {"encoder_key": replicate.encoder_key, "evaluation_key": replicate.evaluation_key}
@@ -100,7 +100,7 @@ class Row:
         return {setting: str(value)[:MAX_CHARACTERS] for setting, value in settings.items()}
 
     def read_curves(self) -> dict[str, list[Metric]]:
-        """Return the points of its curves that MLflow gets, by role."""
+        """Return the curve points to send to MLflow, by role."""
         curves: dict[str, list[Metric]] = {role: [] for role in self.logs}
         for role, (_, log) in self.logs.items():
             for point in _thin_curve(log.read_first_reports()):
@@ -132,7 +132,7 @@ def build_row(place: Place, results: Results) -> Row | None:
         "error": " ".join(record.error for record in records if record.error)[:MAX_CHARACTERS],
         OUTDATED_TAG: " ".join(record.key for record in records if results.state(record.key) == OUTDATED),
         **_pack_records(records),
-        # they change with new points, and are sent last, so that they show that everything else has arrived
+        # the sizes change with new points, and are sent last to confirm that everything else has arrived
         "harness.log_sizes": str([_measure_log(log) for _, log in logs.values()]),
     }
     scores = _collect_scores(finished, expansion)
@@ -150,9 +150,9 @@ def short_digest(content: bytes) -> str:
 
 
 def _thin_curve(points: Iterable[MetricPoint]) -> list[MetricPoint]:
-    """Keep all reports, of which a training run has at most 100, and ever fewer of the brief points between them.
+    """Keep all reports (at most 100 per training run), and log-spaced samples of the brief points between them.
 
-    Whether a point is kept depends only on earlier points, because MLflow cannot take back what a live run has sent.
+    Whether a point is kept depends only on earlier points, because points sent to MLflow cannot be removed.
     """
     kept: list[MetricPoint] = []
     for point in points:
@@ -174,7 +174,7 @@ def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dic
 
 
 def _name_score(metric: str) -> str:
-    return re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
+    return re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # the curve already uses the original name
 
 
 def _name_metric(name: str) -> str:
@@ -183,7 +183,7 @@ def _name_metric(name: str) -> str:
 
 
 def _hides_test_results(expansion: ExpandedTable) -> bool:
-    """Return whether test results are no metrics, because sorting a sweep by them would choose on the test split."""
+    """Return whether to omit test metrics, because sorting a sweep by them would select on the test split."""
     experiment = expansion.experiment
     return experiment.test == "none" or (experiment.test != "all" and expansion.has_rivals)
 
@@ -196,7 +196,7 @@ def _measure_log(log: MetricLog) -> int:
 
 
 def _pack_records(records: Collection[Record]) -> dict[str, str]:
-    """Return records as tags, which a search returns; their specs are left out, because the parameters have them."""
+    """Encode records as tags, which MLflow searches return. Specs are omitted, because the parameters contain them."""
     content = json.dumps([asdict(replace(record, spec={})) for record in records], separators=(",", ":"))
     starts = range(0, len(content), MAX_CHARACTERS)
     return {f"{RECORDS_TAG}.{part}": content[start : start + MAX_CHARACTERS] for part, start in enumerate(starts)}
@@ -209,7 +209,7 @@ def unpack_records(run: Run) -> list[Record]:
         parts.append(part)
     records, _ = json.JSONDecoder().raw_decode("".join(parts) or "[]")  # longer records may have left parts behind
     if not isinstance(records, list):
-        raise ValueError("they are no list")
+        raise ValueError("expected a list of records")
     return [parse_record(record) for record in records]
 
 
@@ -217,7 +217,7 @@ def unpack_records(run: Run) -> list[Record]:
 
 
 def list_unsent(run: Run, curves: Mapping[str, list[Metric]]) -> list[Metric]:
-    """Return the points that a row may lack; to send all again would take ever longer in a long training."""
+    """Return the points that a row may lack; resending all points would get slower as training goes on."""
     unsent = []
     for role, metrics in curves.items():
         sent = run.data.tags.get(f"{POINTS_TAG}.{role}", "")
@@ -230,7 +230,7 @@ def is_current(run: Run) -> bool:
 
 
 def is_complete(run: Run | None, row: Row) -> bool:
-    """Return whether MLflow has everything of a row."""
+    """Return whether a row is fully synced to MLflow."""
     if run is None:
         return False
     has_scores = row.scores.keys() <= run.data.metrics.keys()
@@ -240,7 +240,7 @@ def is_complete(run: Run | None, row: Row) -> bool:
 
 
 def find_loss(run: Run, results: Results) -> str:
-    """Return why a home no longer has the result of a run; empty if it has, or if its records cannot be read."""
+    """Return why an MLflow run's result is no longer valid locally; empty if it is valid or unreadable."""
     for role, started in _list_starts(run).items():
         key = run.data.params.get(f"{role}_key", "")
         record = results.record(key)
@@ -260,7 +260,7 @@ def find_loss(run: Run, results: Results) -> str:
 
 
 def _has_other_scores(run: Run, record: Record) -> bool:
-    """Return whether a row shows a classifier's test score that the record of its pretraining no longer has."""
+    """Return whether a row shows a classifier test score that is no longer in the pretraining run's record."""
     for metric in CLASSIFIER_SCORES:
         sent = run.data.metrics.get(_name_score(metric))
         if sent is not None and not math.isclose(sent, record.results.get(metric, math.nan)):
@@ -269,7 +269,7 @@ def _has_other_scores(run: Run, record: Record) -> bool:
 
 
 def choose_run(runs: Sequence[Run], results: Results) -> Run | None:
-    """Return which of the runs of a cell and seed is continued: the furthest with a home's results, then the oldest."""
+    """Choose the MLflow run to continue for a cell and seed: the most complete valid run, and on a tie the oldest."""
 
     def rank(run: Run) -> tuple[int, str, str]:
         return -len(_list_starts(run)), run.data.tags.get(CREATED_TAG, ""), run.info.run_id
@@ -283,7 +283,7 @@ def _list_starts(run: Run) -> dict[str, str]:
 
 
 def restore_infinity(value: float) -> float:
-    """Undo that MLflow stores an infinite number as the largest finite one."""
+    """Restore infinity, which MLflow stores as the largest finite float."""
     return math.copysign(math.inf, value) if abs(value) >= sys.float_info.max else value
 
 
@@ -291,9 +291,9 @@ def restore_infinity(value: float) -> float:
 
 
 def describe_view(expansion: ExpandedTable) -> str:
-    """Return an experiment's page as MLflow's button `Share` saves it.
+    """Return an experiment's view state, in the format that MLflow's `Share` button saves.
 
-    Its first column is the validation result, and its first charts plot this against each swept setting.
+    The first column is the validation result, and the first charts plot it against each swept setting.
     """
     replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()  # one for each cell
     metrics = [replicate.validation_metric for replicate in replicates]
@@ -319,7 +319,7 @@ def describe_view(expansion: ExpandedTable) -> str:
         "searchFilter": IS_CURRENT,
         "columnOrder": list(widths),
         "columnWidths": widths,
-        "runsHiddenMode": "SHOW_ALL",  # or the charts have only ten rows
+        "runsHiddenMode": "SHOW_ALL",  # otherwise the charts show only ten runs
         "compareRunSections": [{"uuid": "charts", "name": "Charts", "display": True, "columns": 1}],
         "compareRunCharts": [chart | {"metricSectionId": "charts"} for chart in charts],
     }

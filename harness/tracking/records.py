@@ -1,7 +1,7 @@
-"""Read and write what the folder of a run says about it: its spec, its record, and the log of its metrics.
+"""Read and write the files in a run's folder: the spec, the record and the metric log.
 
     runs/<key>/
-        spec.json           what to execute; it needs no checksum, because the key is its hash
+        spec.json           the settings; needs no checksum, because the key is its hash
         run.log             everything that the run has printed
         attempt-1/
             started.json    the record with which the attempt began
@@ -45,7 +45,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.transform_file import TRANSFORM_COPY_NAME
 
-# A search has given a `stopped` run up. Any other experiment that needs it continues it from its checkpoint.
+# A `stopped` run was stopped early by a search. Any other experiment that needs the run resumes it from its checkpoint.
 RunState = Literal["running", "done", "failed", "diverged", "stopped", "retired"]
 FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
 CHECKSUM_FIELD = "checksum"
@@ -63,13 +63,13 @@ METRICS_FILE = "spool.jsonl"
 PROGRESS_FILE = "progress.json"
 CHECKPOINTS_FOLDER = "checkpoints"
 SNAPSHOTS_FOLDER = "snapshots"  # see tracking/snapshots.py
-STATE_FILE = "method.pt"  # the last state of a pretraining: all networks and buffers of its method
+STATE_FILE = "method.pt"  # the final state of a pretraining run: all networks and buffers of the method
 CLASSIFIER_FILE = "classifier.safetensors"  # the linear layer of the supervised or the online classifier
-PICTURE_FILE = "neighbours.jpg"  # a few images of a pretraining, with their views and their nearest neighbours
+PICTURE_FILE = "neighbours.jpg"  # sample pretraining images, with their views and their nearest neighbours
 FEATURES_FOLDER = "features"  # the features that an encoder has computed for its evaluations
 
 # In HARNESS_HOME
-COMPILE_CHECKS_FOLDER = "compile_checks"  # whether compiled code gives the numbers of plain torch
+COMPILE_CHECKS_FOLDER = "compile_checks"  # whether compiled code matches eager mode
 METHOD_CHECKS_FOLDER = "method_checks"  # a file for each custom method that has passed the method check
 SMOKE_TEST_FOLDER = "smoke-test"  # the short runs of `harness smoke-test`
 
@@ -96,16 +96,16 @@ class Record:
     Attributes:
         commit, code: the commit and the digest of the code that computed the last part of the run.
         earlier: the code that computed earlier parts, if the run was interrupted.
-        inputs: a digest of everything from which the run was made, by the names that tracking/inputs.py explains.
-        output: a digest of what the run has made, which other runs record among their inputs.
+        inputs: a digest of each of the run's inputs; tracking/inputs.py explains the names.
+        output: a digest of the run's output, which other runs record among their inputs.
         results: the results of the run by the name of the metric; accuracies are in percent.
-        directions: histograms of the directions of a pretraining's representations, for Figure 3 of the RAFT paper.
-        cost: what the run has cost, such as seconds and updates.
+        directions: histograms of the directions of the learned representations, for Figure 3 of the RAFT paper.
+        cost: what the run has cost, such as seconds and steps.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
-        caveats: what the notes on every table say about a row with this run, such as the assumptions of an import.
+        caveats: notes to show under every table that uses this run, such as the assumptions made by an import.
         deaths_in_a_row: how many earlier attempts in a row ended because their process died without a new checkpoint.
-        rivals: for a stopped run, the name of the trials to which it has lost.
-        is_retired_alone: whether a retired run was named itself, and did not merely follow one of its inputs.
+        rivals: for a stopped run, the name of the group of trials in which it was stopped early.
+        is_retired_alone: whether the run was retired explicitly, rather than because one of its inputs was retired.
 
     """
 
@@ -145,7 +145,7 @@ class Record:
 
     @property
     def packages(self) -> str:
-        """Return the packages that its method or encoder has imported in any attempt, as in `einops==0.8 timm==1.0`."""
+        """Return the packages that the method or encoder imported in any attempt, as in `einops==0.8 timm==1.0`."""
         return " ".join(self.environment.get("packages", ()))
 
     @property
@@ -158,7 +158,7 @@ class Record:
 
     @property
     def chosen_key(self) -> str | None:
-        """Return the key of the run that a choice has chosen; its selection names the candidates in their order."""
+        """Return the key of the selected candidate; `selection` and `spec` list the candidates in the same order."""
         keys = dict(zip(self.selection.get("candidates", ()), self.spec.get("candidates", ()), strict=False))
         return keys.get(self.selection.get("chosen"))
 
@@ -170,7 +170,7 @@ class RunsFolder:
     """The folder of all runs, which must be on storage that all nodes share.
 
     Each run has a folder named after its key. `datasets` is the folder of prepared datasets, with which the inputs of
-    the runs are compared; None if it is not at hand.
+    the runs are compared; None if it is not available.
     """
 
     def __init__(self, folder: Path, datasets: Path | None = None) -> None:
@@ -179,7 +179,7 @@ class RunsFolder:
 
     @property
     def smoke_tests(self) -> RunsFolder:
-        """Return the folder of the short runs that rehearsals have executed in the same home."""
+        """Return the folder of smoke test runs in the same results directory."""
         return RunsFolder(self.path.parent / SMOKE_TEST_FOLDER / "runs")
 
     def run_folder(self, key: str) -> Path:
@@ -192,7 +192,7 @@ class RunsFolder:
         return self.path / key
 
     def attempt_folder(self, key: str) -> Path:
-        """Return the folder of the last attempt at a run, which has its results; without any, that of the run."""
+        """Return the folder of a run's last attempt, which holds the results; without attempts, the run's folder."""
         folder = self.run_folder(key)
         try:
             attempts = [path for path in list_folder(folder) if attempt_number(path)]
@@ -216,7 +216,7 @@ class RunsFolder:
         return MetricLog(self.attempt_folder(key) / METRICS_FILE)
 
     def check_file(self, folder: str, facts: Mapping[str, object]) -> Path:
-        """Return the file in a folder of the home that keeps the result of a check, for all runs with these facts."""
+        """Return the file in the results directory that caches a check's result for all runs with these facts."""
         digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
         return self.path.parent / folder / f"{digest}.json"
 
@@ -238,8 +238,8 @@ class RunsFolder:
                     records[key] = record
             except RecordError as error:
                 warn(str(error))
-            except OSError as error:  # shared storage fails now and then
-                warn(f"{error.filename} cannot be read at the moment ({error.strerror}); its run is left out")
+            except OSError as error:  # shared storage can fail temporarily
+                warn(f"{error.filename} cannot be read at the moment ({error.strerror}); skipping this run")
         return records
 
     def write(self, record: Record) -> None:
@@ -263,17 +263,17 @@ def attempt_number(folder: Path) -> int:
 
 def add_checksum(record: Record) -> dict[str, Any]:
     """Return the content of a record's file."""
-    values = json.loads(json.dumps(asdict(record)))  # as a reader will find them: all keys are text, and sort as text
+    values = json.loads(json.dumps(asdict(record)))  # round-trip, so that keys sort as strings, as they do when read
     return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
 
 
 def parse_record(values: object) -> Record:
-    """Convert JSON data to a record, also that of earlier versions."""
+    """Convert JSON data to a record; the formats of earlier versions are accepted too."""
     if isinstance(values, dict):
         values = dict(values)
         if "losses" in values:
             values["deaths_in_a_row"] = values.pop("losses")
-        if values.get("state") == "stopped":  # the name was only the last word of the error
+        if values.get("state") == "stopped":  # earlier versions stored `rivals` only as the last word of the error
             values.setdefault("rivals", str(values.get("error")).rpartition(" ")[2])
     return from_dict(Record, values)
 
@@ -281,8 +281,8 @@ def parse_record(values: object) -> Record:
 def read_record_file(path: Path) -> Record | None:
     """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
 
-    Records of earlier versions have no checksum, and are accepted. Damage to the checksum's name cannot make a record
-    look like one of them, because unknown fields are refused.
+    Records of earlier versions have no checksum and are accepted. A corrupted checksum field name cannot be mistaken
+    for an absent checksum, because unknown fields are rejected.
     """
     try:
         content = read_file(path)
@@ -295,11 +295,11 @@ def read_record_file(path: Path) -> Record | None:
         checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
         record = parse_record(values)
         if checksum is not None and checksum != _compute_checksum(values):
-            raise ValueError("it has changed since it was written")
+            raise ValueError("checksum mismatch: the file has changed since it was written")
     except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
         raise RecordError(
             f"{path} is not a valid record ({error})",
-            "restore it from a backup, or delete this file to run it again, from its last checkpoint if it has one",
+            "restore it from a backup, or delete the file to repeat the run (from its last checkpoint, if any)",
         ) from None
     return record
 
@@ -313,7 +313,7 @@ def _compute_checksum(values: dict[str, Any]) -> str:
 
 
 def list_code_copies(spec: Spec) -> dict[str, str]:
-    """Return the hash of each Python file of the user's in the folder of a run, by the name of the copy."""
+    """Return the hash of each custom Python file that is copied to a run's folder, by the name of the copy."""
     if not isinstance(spec, PretrainSpec):
         return {}
     sources = {METHOD_COPY_NAME: spec.objective.method, TRANSFORM_COPY_NAME: spec.data.views.transform}
@@ -321,7 +321,7 @@ def list_code_copies(spec: Spec) -> dict[str, str]:
 
 
 def write_spec(runs: RunsFolder, spec: Spec) -> str:
-    """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
+    """Write a spec to its run's folder, where the workers read it; return the run key.
 
     The folder also gets a copy of the file of a custom method or transform, which this process has read.
     A damaged spec.json is replaced.
@@ -351,12 +351,12 @@ def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ign
         spec = parse_spec(record.spec)
         if run_key(spec) != key:
             raise
-    assert isinstance(spec, of), f"{spec.kind} is no {of.__name__}"
+    assert isinstance(spec, of), f"{spec.kind} is not a {of.__name__}"
     return spec
 
 
 def read_training_spec(runs: RunsFolder, spec: RunSpec) -> RunSpec:
-    """Return the spec with the settings of a run's training; if a choice trains again, that of a candidate."""
+    """Return the spec with a run's training settings; for a selection run that retrains, a candidate's spec."""
     return spec.training_spec({key: read_spec(runs, key) for key in spec.retrain_candidates[:1]})
 
 
@@ -365,10 +365,10 @@ def _read_verified(path: Path, key: str) -> Spec:
     try:
         spec: Spec = parse_spec(json.loads(read_file(path)))
         if run_key(spec) != key:
-            raise ValueError(f"its settings are not those of the run {key}")
+            raise ValueError(f"its settings do not match the run key {key}")
     except (RecursionError, TypeError, UserError, ValueError) as error:
         raise RecordError(
-            f"{path} is damaged ({first_line(error)})", "repeat the command that made this run, which writes it again"
+            f"{path} is corrupt ({first_line(error)})", "to rewrite it, repeat the command that created this run"
         ) from None
     return spec
 
@@ -378,7 +378,7 @@ def _read_verified(path: Path, key: str) -> Spec:
 
 @dataclass(frozen=True)
 class MetricPoint:
-    """The metrics of a run after one of its updates: a report, or the few (`is_brief`) between two reports."""
+    """A run's metrics after one step: a full report, or a smaller set (`is_brief`) logged between reports."""
 
     time_unix_ms: int
     step: int
@@ -410,9 +410,9 @@ class MetricLog:
         return _keep_valid_points(self._read_entries())
 
     def read_first_reports(self) -> list[MetricPoint]:
-        """Return the entries as they were first reported; unlike the valid ones, these are only ever added to.
+        """Return the entries as they were first reported; unlike the result of `read`, this list only grows.
 
-        A run that continues from a checkpoint reports some updates again, and these repetitions are left out.
+        A run that resumes from a checkpoint reports some steps again; these duplicates are omitted.
         """
         points: list[MetricPoint] = []
         repeated = set()
@@ -435,7 +435,7 @@ class MetricLog:
         return self._parse(lines)
 
     def read_from(self, offset: int) -> tuple[list[MetricPoint], int]:
-        """Return the valid entries from a byte on, and the offset for the next call, which then reads only new ones."""
+        """Return the valid entries from a byte offset on, and the offset at which the next call should continue."""
         if not shared_path_exists(self.path):
             return [], offset
         with self.path.open("rb") as file:
@@ -444,7 +444,7 @@ class MetricLog:
             return _keep_valid_points(self._parse(lines)), file.tell() - len(torn)
 
     def drop_after(self, step: int) -> None:
-        """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""
+        """Mark entries after `step` as invalid, because a run that continues from `step` reports them again."""
         if not path_exists(self.path):
             return
         whole, newline, torn = read_file(self.path).rpartition(b"\n")
@@ -454,7 +454,7 @@ class MetricLog:
             self._append({"dropped_after": step})
 
     def _parse(self, lines: list[bytes]) -> list[MetricPoint | int]:
-        """Return for each line its point, or the update after which it marks the earlier ones as invalid."""
+        """Parse each line into a point, or into the step after which previously logged points are invalid."""
         entries: list[MetricPoint | int] = []
         for number, line in enumerate(lines, 1):
             try:

@@ -27,18 +27,18 @@ class Copy:
     experiment_id: str
     run_id: str
     read_curve: Callable[[], list[MetricPoint]] = list
-    is_outdated: bool = False  # when it was sent
+    is_outdated: bool = False  # at the time when the record was sent
 
 
 class Results:
-    """The results of runs by their keys: MLflow's copies, and else the records in the folder of runs.
+    """The results of runs by key, from MLflow's copies if available and otherwise from the local records.
 
-    Beside a folder, there are only copies that equal its records. Each record is read only once, so that all parts of
-    a report agree. A pretraining's record comes without its outdated scores.
+    If a runs folder is given, `copies` contains only copies that match its records. Each record is read only once, so
+    that all parts of a report agree. Outdated scores are removed from the records of pretraining runs.
 
     Attributes:
-        uri: the address of the MLflow that has the `copies`; empty if it was not asked, or has not answered.
-        unreadable: the keys of the runs whose records were found to be damaged or out of reach.
+        uri: the MLflow URI from which the `copies` came; empty if MLflow was not queried or did not respond.
+        unreadable: the keys of the runs whose records were found to be corrupt or inaccessible.
 
     """
 
@@ -67,7 +67,7 @@ class Results:
         return self.copies[key].record if key in self.copies else self.read_record(key)
 
     def list_records(self, keys: Iterable[str]) -> list[Record]:
-        """Return the records of those of these runs that have one."""
+        """Return the records of these runs, skipping runs without a record."""
         records = [self.record(key) for key in keys]
         return [record for record in records if record is not None]
 
@@ -81,7 +81,7 @@ class Results:
         return OUTDATED if self._check.is_outdated(record) else record.state
 
     def finished(self, keys: Iterable[str]) -> list[Record]:
-        """Return the records of those of these runs that are done or have diverged, and are not outdated."""
+        """Return the records of the runs that are done or have diverged, and are not outdated."""
         return [record for record in self.list_records(keys) if self.state(record.key) in FINISHED_STATES]
 
     def seed_state(self, replicate: CellReplicate) -> str:
@@ -91,7 +91,7 @@ class Results:
         for state in (evaluation, encoder):
             if state in ("failed", "diverged", "stopped"):
                 return state
-        # a diverged candidate is no failure, because another one can be chosen
+        # a diverged candidate is not a failure, because another candidate can be chosen
         if evaluation == "pending" and "failed" in map(self.state, replicate.keys):
             return "failed"
         if OUTDATED in (evaluation, encoder):
@@ -104,10 +104,10 @@ class Results:
             return self.copies[key].read_curve()
         try:
             return self.runs.metric_log(key).read() if self.runs else []
-        except RecordError:  # sending it to MLflow warns of this
+        except RecordError:  # the MLflow sync already warns about this
             return []
         except OSError as error:
-            print_notice(f"{error.filename} cannot be read at the moment ({error.strerror}); its curve is left out")
+            print_notice(f"{error.filename} cannot be read at the moment ({error.strerror}); skipping this curve")
             return []
 
     def folder(self, key: str) -> Path | None:
@@ -116,7 +116,7 @@ class Results:
 
 
 def read_results(runs: RunsFolder, keys: Iterable[str] = (), *, warn: Callable[[str], None]) -> Results:
-    """Return the results in the records of a home; `warn` gets a message for each of `keys` that cannot be read."""
+    """Return the results in the local records; `warn` gets a message for each of `keys` that cannot be read."""
     results = Results(runs)
     for key in keys:
         results.read_record(key, warn)
@@ -124,5 +124,5 @@ def read_results(runs: RunsFolder, keys: Iterable[str] = (), *, warn: Callable[[
 
 
 def list_scores(record: Record) -> dict[str, float]:
-    """Return the results of a run, and the validation score of its choice, which older records have only there."""
+    """Return a run's results and its validation score, which older records store only in `selection`."""
     return record.validation_score | record.results

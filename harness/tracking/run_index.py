@@ -1,7 +1,7 @@
-"""Keep the keys of the runs that each experiment has had at a profile.
+"""Index the run keys that each experiment has used with each profile.
 
-A table finds its runs by their keys, so once a setting has changed, only this index leads to its earlier results. It
-also gives runs their names without planning any table. No result depends on it.
+A table finds its runs by key, so after a setting has changed, earlier results can be found only through this index.
+The index also provides run names without planning a table. No result depends on it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Index = dict[str, tuple[str, ...]]  # the keys of runs by `cell:seed`
 
 
 def add_to_index(home: Path, expansion: ExpandedTable) -> None:
-    """Add the present runs of an experiment to its index."""
+    """Add the current runs of an experiment to its index."""
     file = _index_file(home, expansion.profile, expansion.name)
     try:
         index = _read_index_file(file)
@@ -34,7 +34,7 @@ def add_to_index(home: Path, expansion: ExpandedTable) -> None:
             index[name] = tuple(keys)
         write_json(file, index)
     except OSError as error:
-        print_notice(f"{file} cannot be written ({error.strerror}); `status` and `clean` know these runs only by key")
+        print_notice(f"cannot write {file} ({error.strerror}); `status` and `clean` will identify these runs by key")
 
 
 def read_index(home: Path, profile: str, experiment: str) -> Index:
@@ -72,5 +72,5 @@ def _read_index_file(file: Path) -> Index:
     except (OSError, RecursionError, ValueError) as error:
         if is_storage_failure(error):
             raise
-        print_notice(f"{file} cannot be read; delete it, no result depends on it")
+        print_notice(f"{file} cannot be read; delete it (no result depends on it)")
         return {}

@@ -4,7 +4,7 @@
         requested.json          the epochs to keep, so that any command that resumes the run keeps them too
         epoch-10.safetensors    the encoder after 10 epochs
 
-The last epoch has no snapshot, because the run saves its encoder then anyway. Snapshots are no part of a run's key.
+The last epoch has no snapshot, because the run saves its encoder then anyway. Snapshots are not part of the run key.
 """
 
 from __future__ import annotations
@@ -42,6 +42,6 @@ def list_snapshots(attempt: Path) -> list[int]:
 
 
 def suggest_training_again(key: str) -> str:
-    """Say how a finished run gets snapshots."""
+    """Explain how to get snapshots for a finished run."""
     retire = f"`harness clean --retire {key} --reason 'no snapshots'`"
-    return f"to get them, run {retire}, and then train it again with --snapshot-every N"
+    return f"to get them, run {retire}, and then retrain with --snapshot-every N"

@@ -1,7 +1,7 @@
-"""Let the processes of several hosts take turns with MLflow's SQLite file.
+"""Serialise access to MLflow's SQLite file across processes and hosts.
 
-SQLite's own locks do not suffice on network storage: they may be missing or valid on one host only, and a host sees the
-writes of another only in a file that it has opened since.
+SQLite's own locks are not enough on network storage. They may be unsupported or local to one host, and a host sees
+another host's writes only after reopening the file.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TURN_TIMEOUT_S = 120.0
 
 
 def find_sqlite_file(uri: str) -> Path | None:
-    """Return the file that the address of a store names; None for a server, and for an address with options."""
+    """Return the file in a SQLite URI; None for a server, or for a URI with options."""
     if not uri.startswith(SQLITE_PREFIX) or "?" in uri:
         return None
     return Path(uri.removeprefix(SQLITE_PREFIX)).absolute()
@@ -53,18 +53,18 @@ def connection_uri(uri: str) -> str:
 
 @contextmanager
 def take_turn(file: Path) -> Iterator[None]:
-    """Keep other commands away from a database, which the caller must close before the context ends."""
+    """Lock a database against other commands. The caller must close the database before the context exits."""
     deadline = time.monotonic() + TURN_TIMEOUT_S
 
     def give_up_if_late() -> None:
         if time.monotonic() >= deadline:
-            raise TrackingError(f"MLflow's database {file} is kept busy by another command")
+            raise TrackingError(f"MLflow's database {file} is locked by another command")
 
     with ExitStack() as stack:
         try:
             if os.access(file.parent, os.W_OK):  # otherwise, this user only reads
                 stack.enter_context(hold_lease(file.with_name(f".{file.name}.lease"), give_up_if_late))
-            # SQLite must see the journal of a writer that died on another host, to undo its half-made change
+            # SQLite must see the journal of a writer that died on another host, to roll back its transaction
             shared_path_exists(file.with_name(f"{file.name}-journal"))
         except OSError as error:
             raise TrackingError(f"MLflow's database {file} cannot be opened ({error.strerror})") from error
