@@ -99,9 +99,9 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def mock_cuda(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return the folder of the stand-in for GPUs, for `describe_gpus`."""
+    """Return the folder of the mock CUDA runtime, for `describe_gpus`."""
     if missing := find_missing_requirement():
-        pytest.skip(f"the stand-in for GPUs needs {missing}")
+        pytest.skip(f"the mock CUDA runtime needs {missing}")
     folder = tmp_path_factory.mktemp("mock-cuda")
     install_mock_cuda(folder)
     return folder
@@ -256,7 +256,7 @@ def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
 
 @pytest.fixture(scope="session")
 def two_cells() -> ExpandedTable:
-    """Return two cells of Table 5b and the untrained encoder with one seed: two pretrainings and three evaluations."""
+    """Return two cells of Table 5b and the untrained encoder with one seed: 2 pretraining and 3 evaluation runs."""
     whole = expand_table("5b", "laptop", seeds=1)
     kept = ("byol", "simclr", "untrained")
     return replace(
@@ -288,7 +288,7 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(scope="session")
 def tiny() -> tuple[PretrainSpec, LinearSpec]:
-    """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
+    """Return a BYOL pretraining run (20 steps) and its linear evaluation (17 steps), both with batch size 64."""
     replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
     assert isinstance(replicate.encoder, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "batch_size": 64, "bn_batch_size": 64}

@@ -100,7 +100,7 @@ def test_any_command_gets_a_private_ray(user: Submitter) -> None:
     assert not list(Path("/tmp").glob(f"*-{JOB}-????"))
 
 
-def test_a_launcher_stands_before_every_program(user: Submitter) -> None:
+def test_a_launcher_prefixes_every_program(user: Submitter) -> None:
     inside = (user.root / ".venv").rename(user.root / "image") / "bin"
     code, log = user.finish("harness", "run", CODE="0", HARNESS_LAUNCHER=f"env PATH={inside}")
     assert code == 0, log

@@ -57,7 +57,7 @@ def shrink(text: str) -> str:
 def documented(beginning: str) -> str:
     """Return the command in the page's section on SLURM that begins so, at the size of this cluster."""
     page = (CHECKOUT / "docs/cluster.md").read_text()
-    section = page.partition("\n## SLURM\n")[2].partition("\n## ")[0]
+    section = page.partition("\n## Multi-node training with SLURM\n")[2].partition("\n## ")[0]
     (line,) = (line for line in section.splitlines() if line.startswith(beginning))
     return shrink(line)
 
@@ -115,7 +115,7 @@ def check_whole_table(log: str) -> None:
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
     layout = read_table_layout("5b", declared_cell_ids("5b"))
     collapsed = [cell for cell, numbers in layout.paper.items() if numbers["linear_imagenet.top1"].mean < 1]
-    assert mentions(log.splitlines()[-1], *(layout.cell_names()[cell] for cell in collapsed)), log
+    assert mentions(log.splitlines()[-4], *(layout.cell_names()[cell] for cell in collapsed)), log
 
 
 def list_script_lines(log: str, *names: str) -> list[str]:
@@ -129,7 +129,7 @@ def list_ray_starts(log: str) -> list[str]:
 
 
 def pause_workers(slurm: RealSlurm, job: str, home: str) -> None:
-    """Hold the trainings after a first checkpoint, so that they cannot end before the fault that a test prepares."""
+    """Pause the runs after their first checkpoint, so that they cannot end before the fault that a test prepares."""
     slurm.wait_until(job, lambda: slurm.find_files(home, CHECKPOINTS))
     signal_workers(slurm, slurm.list_nodes(job), "STOP")
 
@@ -159,7 +159,7 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
     assert log.splitlines()[-1].endswith(".notes.md")
 
 
-@pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that home
+@pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that results directory
 @pytest.mark.parametrize(
     ("command", "outcome"), [("doctor", "HARNESS_HOME"), ("smoke-test", "table5b:byol"), ("accept", "61.5")]
 )
@@ -179,7 +179,7 @@ def test_plain_sbatch_with_unequal_nodes(slurm: RealSlurm) -> None:
 
 
 def test_a_table_on_mock_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
-    """Give each pretraining both GPUs of a node. Two are ready at once, so one of them meets the fault."""
+    """Give each pretraining run both GPUs of a node. Two are ready at once, so one of them meets the fault."""
     install_mock_cuda(slurm.folder / "root" / "opt" / "mock-cuda")
     variables = describe_gpus(Path("/opt/mock-cuda"), inherited={"PATH": slurm.run("echo $PATH").strip()})
     variables["MOCK_GPU_BROKEN"] = "n2:1"
@@ -255,7 +255,7 @@ def test_two_jobs_at_once_continue_a_stopped_one(slurm: RealSlurm, undisturbed: 
 
 
 def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
-    """Cut the power of one of the two nodes over which a training is spread; the job must get the third node."""
+    """Cut the power of one of the two nodes that a training run spans; the job must get the third node."""
     spread = "CELL=byol HARNESS_DEVICES=2"
     slurm.finish(slurm.submit(make_table("spread", spread)))
     job = slurm.submit(make_table("lost", spread))

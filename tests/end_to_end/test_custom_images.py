@@ -1,4 +1,4 @@
-"""Execute a pretraining and every evaluation of classes on a folder of own images."""
+"""Run pretraining and every classification evaluation on a folder of custom images."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Type commands on a machine with stand-in GPUs (tests/support/mock_cuda), and hold the results against a CPU's."""
+"""Run commands with the mock CUDA runtime (tests/support/mock_cuda), and compare the results with CPU runs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TABLE = ("table5b", "--seeds", "1")
 
 
 def prepare_jpeg_table(folder: Path, pause_s: float = 0.0) -> Checkout:
-    """Return a checkout whose table has one pretraining on a folder of JPEGs, and its linear evaluation."""
+    """Return a checkout whose table has one pretraining run on a folder of JPEGs, and its linear evaluation."""
     settings = {"data.dataset": "mine", "schedule.batch_size": 1024, "schedule.bn_batch_size": 1024}
     checkout = Checkout(folder, epochs=2, cells={"byol": settings}, pause_s=pause_s)
     with edit_yaml(checkout.root / "experiments" / "tables" / "table5b.yaml") as table:
@@ -54,7 +54,7 @@ def succeed(checkout: Checkout, *words: str, **variables: str) -> str:
 
 
 def read_records(home: Path) -> dict[str, Record]:
-    """Return the records of trainings and evaluations by their kind, of which there is one each."""
+    """Return the records of the pretraining and evaluation runs by kind; there is one run of each kind."""
     runs = RunsFolder(home / "runs")
     records = filter(None, map(runs.read, runs.keys()))
     return {record.kind: record for record in records if record.kind in ("pretrain", "linear", "knn")}

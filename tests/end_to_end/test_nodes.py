@@ -63,7 +63,7 @@ def cluster(other_code: str) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
-    """Return YAML files for a table with one pretraining, and evaluations of its encoder and an untrained encoder."""
+    """Return a checkout whose table has one pretraining run, and evaluates a trained and an untrained encoder."""
     made = Checkout(tmp_path_factory.mktemp("nodes"), epochs=4, cells={"byol": {}}, pause_s=0.2)
     with edit_yaml(made.root / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["untrained"] = True
@@ -87,7 +87,7 @@ def cluster_variables(cluster: Cluster) -> dict[str, str]:
 
 
 def pids_of_young_runs(checkout: Checkout) -> dict[str, int]:
-    """Return, by run key, the process ids of the runs that have made an update and are less than half done."""
+    """Return, by run key, the process ids of the runs that have taken a step and are less than half done."""
     found = {}
     for folder in checkout.home.glob("runs/*/attempt-*"):
         seen = read_progress(folder)

@@ -1,4 +1,4 @@
-"""Test that `harness smoke-test` finds, within a few updates, faults that otherwise appear at the end of a run."""
+"""Test that `harness smoke-test` finds, within a few steps, faults that otherwise appear at the end of a run."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 @pytest.mark.soak
 def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
-    """Check that faults that would otherwise cost a whole training are found.
+    """Check that faults that would otherwise cost a whole training run are found.
 
     The faults are an encoder that cannot be saved, a disk without space for checkpoints, a process that dies, and an
     evaluation that cannot read its images. test_nodes.py tests the first fault alone, on a cluster.
@@ -43,14 +43,14 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     found = problems_by_row(ended)
     assert PROCESS_DIED in found["dying"]
     assert "Timed out" in found["hanging"]
-    assert not list(checkout.home.glob("smoke-test/runs/*/attempt-3")), "a rehearsal tries a run again only once"
+    assert not list(checkout.home.glob("smoke-test/runs/*/attempt-3")), "a smoke test retries a run only once"
 
 
 @pytest.mark.soak
 def test_a_sound_table_is_trained_killed_resumed_and_timed(tmp_path: Path) -> None:
     """Check that `harness smoke-test` trains, resumes a killed run and measures the speed if it finds no problem.
 
-    The rehearsal kills and resumes a pretraining that runs on two workers. After the rehearsal, `harness plan` uses the
+    The smoke test kills and resumes a pretraining run with two workers. Afterwards, `harness plan` uses the
     measured speed.
     """
     checkout = Checkout(tmp_path)

@@ -63,7 +63,7 @@ def test_two_sweeps_train_each_run_once_and_print_the_same_table(isolation: tupl
     context = RunContext(runs=str(alone.path), data=str(checkout.home / "data"), commit="test")
     for spec in specs.values():
         write_spec(alone, spec)
-    # execute the pretrainings first, because the evaluations need their encoders
+    # pretrain first, because the evaluations need their encoders
     for key in sorted(runs.keys(), key=lambda key: specs[key].kind, reverse=True):
         record = runs.read(key)
         assert record is not None

@@ -82,7 +82,7 @@ def test_costs_file_matches_the_models(name: str) -> None:
 
 
 def pretraining(cell: str) -> PretrainSpec:
-    """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
+    """Return the pretraining spec of a Table 5b cell with the laptop profile."""
     subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     return subject
@@ -90,7 +90,7 @@ def pretraining(cell: str) -> PretrainSpec:
 
 @pytest.mark.parametrize("cell", ["byol", "nopred_ema_beta0", "pred_online_beta0", "nopred_online_beta0"])
 def test_the_operations_of_a_pretraining_are_those_that_torch_counts(cell: str) -> None:
-    """Check the cost of an update against torch's counter, which omits the first layer's input gradient."""
+    """Check the cost of a step against torch's counter, which omits the first layer's input gradient."""
     spec = pretraining(cell)
     images = 4
     state = initial_state(spec)
@@ -509,7 +509,7 @@ def record_byol(runs: RunsFolder, hours: float, **environment: Any) -> None:
 def test_a_linear_evaluation_waits_for_the_loader(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that six cores that decode 660 images/s each set the pace of the evaluation, but not of the pretraining."""
+    """Check that six cores that decode 660 images/s each set the pace of the evaluation, but not of pretraining."""
     monkeypatch.setenv("HARNESS_THREADS", "6")
     plan = plan_byol(capsys, "h100")
     hours = {run["kind"]: run["gpu_hours"] for run in plan["runs"]}

@@ -54,7 +54,7 @@ class Attention(Encoder):
 
 @pytest.fixture
 def runs(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> RunsFolder:
-    """Return the runs of a home into which SPEC was imported."""
+    """Return the runs of a results directory into which SPEC was imported."""
     folder = RunsFolder(home_folder() / "runs")
     write_spec(folder, SPEC)
     monkeypatch.setattr(cost_counter, "build_backbone", lambda _backbone, _runs: Attention())

@@ -1,4 +1,4 @@
-"""Check the memory predicted before a run starts against torch's own count for an update."""
+"""Check the memory predicted before a run starts against torch's own count for a training step."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def new_tracker() -> Any:
 
 
 def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
-    """Return the peak memory of an update in bytes, counted by torch on tensors without data."""
+    """Return the peak memory of a step in bytes, counted by torch on tensors without data."""
     from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
 
     images = spec.schedule.batch_size
@@ -59,13 +59,13 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     )  # torch's own module tracker fails if a network is called twice
     shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
     state = fake_state(spec, shapes_alone)
-    state.join_views()  # as in every update on GPUs that is compiled or shares its batch statistics
+    state.join_views()  # as in every step on GPUs that is compiled or shares its batch statistics
     if recomputes:
         enable_activation_checkpointing(state.networks)
     # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
     with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
         views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
-        train_step(state, [views])  # the first update allocates the momentum
+        train_step(state, [views])  # the first step allocates the momentum
         tracker.track_external(*state.networks, state.optimizer, *views)
         with tracker:
             train_step(state, [views])
@@ -86,7 +86,7 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
         ),
     ],
 )
-def test_the_memory_of_an_update_is_what_torch_counts(
+def test_the_memory_of_a_step_is_what_torch_counts(
     encoder: str, width: int, size: int, images: int, precision: Any
 ) -> None:
     spec = declared(encoder, width, size, images, precision=precision)
@@ -168,14 +168,14 @@ def test_gpus_share_the_images_but_not_the_networks() -> None:
 
 @pytest.mark.calibrate
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
-def test_a_compiled_update_keeps_the_bytes_that_the_costs_file_lists(encoder: str, width: int) -> None:
+def test_a_compiled_step_keeps_the_bytes_that_the_costs_file_lists(encoder: str, width: int) -> None:
     images = 4
     size = min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96))
     spec = declared(encoder, width, size, images, precision="float32")
     state = initial_state(spec, images=1_281_167)
     compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels
     views = [(torch.randn(images, 3, size, size), torch.randn(images, 3, size, size))]
-    train_step(state, views)  # the first update compiles the networks
+    train_step(state, views)  # the first step compiles the networks
     ours = {one.untyped_storage().data_ptr() for each in state.networks for one in each.state_dict().values()}
     kept: dict[int, Tensor] = {}
 
@@ -192,7 +192,7 @@ def test_a_compiled_update_keeps_the_bytes_that_the_costs_file_lists(encoder: st
 
 
 @pytest.mark.parametrize("images", [2, 512])
-def test_float16_has_room_to_undo_an_update(images: int) -> None:
+def test_float16_has_room_to_undo_a_step(images: int) -> None:
     """Check that the copies of weights and momenta count if they exceed the activations, which are freed before."""
     costs = read_network_costs()
     half, usual = (

@@ -103,7 +103,7 @@ def test_few_runs_divide_the_cluster_but_keep_32_images_on_a_gpu(planned: Planne
     assert widths(plan, site, ClusterGpus(4096, 80)) == {"pretrain": {4096 // 32}, "linear": {1024 // 32}}
 
 
-def test_no_narrow_run_stands_between_wide_pretrainings(planned: Planner, site: Site) -> None:
+def test_small_runs_do_not_block_multi_gpu_pretraining(planned: Planner, site: Site) -> None:
     plan = planned(expand_table("16", "imagenet"))  # its small batches would fit on one GPU
     assert widths(plan, site, ClusterGpus(8, 80)) == {"pretrain": {8}, "linear": {8}}
 

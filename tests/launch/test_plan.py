@@ -35,7 +35,7 @@ Writing = Callable[..., Record]
 
 
 def statuses(plan: Plan, cell: str) -> tuple[str, ...]:
-    """Return the statuses of a cell's runs: first the pretraining, then the evaluation."""
+    """Return the statuses of a cell's runs: first pretraining, then evaluation."""
     return tuple(run.status for run in plan.runs if f"table5b:{cell}" in run.cells)
 
 

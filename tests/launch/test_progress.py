@@ -1,4 +1,4 @@
-"""Check what a person sees of running runs."""
+"""Check the progress display."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_the_remaining_time_of_a_run_leaves_out_its_compilation(
     run = planned(two_cells).runs[0]
     observer = RunObserver(tmp_path, lambda: None)
     etas = []
-    for done in (1, 5, 41):  # the first update takes 40 s, and every other 0.5 s
+    for done in (1, 5, 41):  # the first step takes 40 s, and each later step 0.5 s
         observer.progress(TrainingProgress(done=done, total=401, seconds=40 + (done - 1) / 2, resumed_at=0))
         etas.append(RunSnapshot(run, "running", read_progress(tmp_path)).eta_s)
     assert etas == [None, None, 180.0]

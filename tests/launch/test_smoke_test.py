@@ -1,4 +1,4 @@
-"""Test how a rehearsal divides the images among its runs, and what it says about its duration."""
+"""Test how a smoke test divides the images among its runs, and what it says about its duration."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.messages import mentions
 
 @pytest.fixture
 def short_runs(tmp_path: Path) -> tuple[PlannedRun, ...]:
-    """Return the eight pretrainings and the evaluation that rehearse Table 5b on ImageNet."""
+    """Return the eight pretraining runs and the evaluation run in a smoke test of Table 5b on ImageNet."""
     site = Site(home=tmp_path / "home", data=tmp_path / "data", tracking_uri="", ray_address=None)
     return plan_runs(shorten_for_smoke_test([expand_table("5b", "imagenet", seeds=1)]), "imagenet", site).missing
 

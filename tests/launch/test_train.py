@@ -1,4 +1,4 @@
-"""Check that two workers on Ray Train with FFCV make the same updates as one process without Ray."""
+"""Check that two workers on Ray Train with FFCV take the same optimizer steps as one process without Ray."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distrib
 
 @pytest.fixture
 def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
-    """Return a BYOL pretraining on photographs with about ten updates."""
+    """Return a BYOL pretraining run of about ten steps on photographs."""
     prepare_dataset(PHOTOS, data, lambda _: None)
     facts = dataset_facts(PHOTOS)
     epochs = 10 * tiny[0].schedule.batch_size // facts.images("train") + 1
-    # A large learning rate would amplify float32's rounding errors with every update.
+    # A large learning rate would amplify float32's rounding errors with every step.
     return replace(
         tiny[0],
         optimizer=replace(tiny[0].optimizer, base_lr=0.01 * tiny[0].optimizer.base_lr),
@@ -77,7 +77,7 @@ def test_two_workers_make_the_same_updates_as_one(
 
 
 def losses(runs: RunsFolder, key: str) -> dict[int, float]:
-    """Return the losses of a run by update."""
+    """Return the losses of a run by step."""
     return {
         point.step: point.metrics["pretrain.loss"]
         for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()

@@ -183,7 +183,7 @@ def test_a_slurm_job_is_requeued_only_for_a_node_that_it_needs(
 
 
 def leave_checkpoint(attempt: Attempt, update: int) -> None:
-    """End an attempt that has saved this update."""
+    """End an attempt that has saved a checkpoint at this step."""
     (attempt.folder / "checkpoints").mkdir(exist_ok=True)
     (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
     attempt.release()

@@ -1,4 +1,4 @@
-"""Check that processes which make no more updates are ended, and that slow or starting processes are not."""
+"""Check that stalled processes are killed, and that slow or starting processes are not."""
 
 from __future__ import annotations
 
@@ -38,14 +38,12 @@ def hanging(runs: RunsFolder) -> Watchdog:
     return Watchdog(SimpleNamespace(runs=runs, list_taken=lambda: ["run"]), print)
 
 
-def test_a_run_that_makes_no_more_updates_is_ended(
-    hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt]
-) -> None:
+def test_a_stalled_run_is_killed(hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt]) -> None:
     folder = hold("run").folder
     now = [0.0]
 
     def wait(hours: float, done: int) -> int:
-        """Let a run that has made `done` of 100 updates make no more for some hours; return how often it was ended."""
+        """Stall a run for some hours after `done` of 100 steps; return how often it was killed."""
         seen = RunProgress(done=done, total=100, updates_per_s=1.0, spent_s=0.0, time_unix_s=0.0)
         (folder / "progress.json").write_text(json.dumps(asdict(seen)))
         for _ in range(round(hours * 3600 / POLL_INTERVAL_S)):

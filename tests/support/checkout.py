@@ -45,21 +45,21 @@ class Checkout:
         with edit_yaml(self.root / "experiments" / "profiles" / "laptop.yaml") as profile:
             profile["pretrain"]["schedule.epochs"] = {"value": epochs}
             profile["pretrain"]["schedule.warmup_epochs"] = {"value": 0}
-            # A large learning rate would amplify float32's rounding errors with every update.
+            # A large learning rate would amplify float32's rounding errors with every step.
             profile["pretrain"]["optimizer.base_lr"] = {"relative": 0.01}
-            # The rules for short trainings would undo this rate, and the runs in tests/golden/home have these values.
+            # The rules for short runs would undo this learning rate, and tests/golden/home has these values.
             profile["pretrain"]["optimizer.trust_coefficient"] = {"factor": 1.0}
             profile["pretrain"]["objective.tau_base"] = {"complement": 5.0}
             profile["untrained"] = cells is None
             del profile["seeds"]  # the runs in tests/golden/home have several
             profile["linear"]["epochs"] = {"value": 2}
-            del profile["linear"]["learning_rates"]  # the paper's low rates, for the same two reasons
+            del profile["linear"]["learning_rates"]  # the paper's low learning rates, for the same two reasons
         if pause_s:
             pause = f"        time.sleep(0 if __import__('os').path.exists('{self.root}/hurry') else {pause_s})\n"
             self.plant("training/loop.py", "        task = self.task\n", pause)
 
     def hurry(self) -> None:
-        """End the pauses before updates, also in the runs that have started."""
+        """End the pauses before steps, also in the runs that have started."""
         (self.root / "hurry").touch()
 
     def plant(self, file: str, code: str, fault: str) -> None:

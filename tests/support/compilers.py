@@ -1,4 +1,4 @@
-"""Stand in for the compiler of a GPU: backends of torch.compile that generate no kernels, some of them faulty."""
+"""Mock the GPU compiler: backends of torch.compile that generate no kernels, some of them faulty."""
 
 from __future__ import annotations
 

@@ -12,5 +12,5 @@ def drop_speed(metrics: dict[str, float]) -> dict[str, float]:
 
 
 def read_curve(folder: Path) -> list[tuple[int, dict[str, float]]]:
-    """Return the updates and metrics that the attempt in a folder has logged."""
+    """Return the steps and metrics that the attempt in a folder has logged."""
     return [(point.step, drop_speed(point.metrics)) for point in MetricLog(folder / "spool.jsonl").read()]

@@ -25,7 +25,7 @@ def forget_datasets() -> None:
 
 
 def shrink_dataset(monkeypatch: pytest.MonkeyPatch, name: str, **sizes: int) -> DatasetFacts:
-    """Make `harness prepare NAME --source` accept synthetic files; by default, they have the stand-in's sizes."""
+    """Make `harness prepare NAME --source` accept synthetic files; by default, of the synthetic dataset's sizes."""
     facts = replace(original_facts(name + SYNTHETIC_SUFFIX), is_toy=False, **sizes)
     replace_facts(monkeypatch, name, facts)
     return facts

@@ -59,7 +59,7 @@ class GeneratedResults(MemoryStore):
 
 
 class GeneratedResultsWithRecords(GeneratedResults):
-    """Generated results whose pretrainings have counted directions, in three sectors that hold 1, 0 and 3 images."""
+    """Generated results whose pretraining runs have direction histograms, with three sectors of 1, 0 and 3 images."""
 
     def record(self, key: str) -> Record | None:
         if key not in self.records:
@@ -69,7 +69,7 @@ class GeneratedResultsWithRecords(GeneratedResults):
 
 
 def reported_steps(spec: PretrainSpec) -> list[int]:
-    """Return the updates at which a generated run reports; the last one is the run's last update."""
+    """Return the steps at which a generated run reports; the last one is the run's last step."""
     images = dataset_facts(spec.data.dataset).images(spec.data.split)
     total = spec.schedule.epochs * images // spec.schedule.batch_size
     return [total * (i + 1) // POINTS_PER_CURVE for i in range(POINTS_PER_CURVE)]

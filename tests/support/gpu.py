@@ -27,13 +27,13 @@ def forbid_host_waits() -> Iterator[None]:
 
 
 def check_against_cpu(key: str, runs: RunsFolder, on_cpu: RunsFolder, within: float = 3e-3) -> None:
-    """Check a short run's loss at each update, and its results; a GPU augments with other operations than a CPU."""
+    """Check a short run's loss at each step, and its results; a GPU augments with other operations than a CPU."""
     assert read_losses(runs, key) == pytest.approx(read_losses(on_cpu, key), rel=within)
     found = runs.read(key).results
     expected = on_cpu.read(key).results
     assert found.keys() == expected.keys()
     for name, value in expected.items():
-        if PERCENTAGE.search(name):  # after few updates, many images are near the border of two classes
+        if PERCENTAGE.search(name):  # after few steps, many images are near the border of two classes
             assert found[name] == pytest.approx(value, abs=2.0), name
         else:
             assert found[name] == pytest.approx(value, rel=within), name

@@ -1,4 +1,4 @@
-"""Write the stand-in of ImageNet in the form that Hugging Face distributes."""
+"""Write synthetic ImageNet in the form that Hugging Face distributes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.specs.datasets import DatasetFacts
 
 
 def write_synthetic_parquet(target: Path, facts: DatasetFacts) -> None:
-    """Write the stand-in to parquet files like Hugging Face's, where images are not sorted by class."""
+    """Write the synthetic dataset to parquet files like Hugging Face's, where images are not sorted by class."""
     rows: dict[str, list[dict[str, object]]] = {"train": [], "validation": []}
     for split, wnid, name, content in generate_synthetic_images(facts, SYNTHETIC_WNIDS):
         image = {"bytes": content, "path": name.replace(".JPEG", f"_{wnid}.JPEG")}

@@ -13,7 +13,7 @@ from tests.support.checkout import Checkout
 
 # Settings of the cells in which faults are planted, and what is printed about each fault.
 CELLS: dict[str, dict[str, Any]] = {
-    "whole": {},  # must be first, because a rehearsal evaluates only the encoder of the first cell
+    "whole": {},  # must be first, because a smoke test evaluates only the encoder of the first cell
     "unsaved": {"objective.normalization": "layer"},
     "full": {"objective.normalization": "batch"},
     "dying": {"objective.target": "online", "objective.tau_base": None},
@@ -33,7 +33,7 @@ def problems_by_row(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
 
 
 def assert_smoke_test_finds(rows: tuple[str, ...], folder: Path, **variables: str) -> None:
-    """Rehearse a table with these rows of CELLS, and check that the fault of each row is reported."""
+    """Smoke-test a table with these rows of CELLS, and check that the fault of each row is reported."""
     checkout = Checkout(folder, cells={row: CELLS[row] for row in rows})
     checkout.plant(
         "training/pretraining.py",
@@ -62,4 +62,4 @@ def assert_smoke_test_finds(rows: tuple[str, ...], folder: Path, **variables: st
     reported = problems_by_row(ended)
     assert set(reported) == set(rows), ended.stdout
     assert all(text in reported[row] for row in rows for text in MESSAGES[row]), reported
-    assert not (checkout.home / "runs").exists(), "a rehearsal must not write into the folder of real runs"
+    assert not (checkout.home / "runs").exists(), "a smoke test must not write into the folder of real runs"

@@ -1,4 +1,4 @@
-"""Look up the pretrainings of a table by the ids of their cells."""
+"""Look up the pretraining runs of a table by the ids of their cells."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from harness.specs.pretraining import PretrainSpec
 
 
 def pretrainings_by_cell(expansion: ExpandedTable) -> dict[str, PretrainSpec]:
-    """Return the pretraining with seed 0 of each cell that has one."""
+    """Return the pretraining run with seed 0 of each cell that has one."""
     return {m.cell: m.encoder for m in expansion.replicates if m.seed == 0 and isinstance(m.encoder, PretrainSpec)}

@@ -17,9 +17,9 @@ import harness
 from harness.cli import main
 from harness.data.readers.digits import read_digits
 
-# The cheapest real runs; this evaluation makes no updates.
+# The cheapest real runs; this evaluation takes no optimizer steps.
 SHORT = ["--set", "schedule.epochs=1", "--set", "data.image_size=8", "--evaluate", "knn_imagenet"]
-SHORT_UPDATES = 10  # of a pretraining on the digits
+SHORT_UPDATES = 10  # of a pretraining run on the digits
 TEST_SCORE = "knn_imagenet.top1"
 VALIDATION_SCORE = "knn_imagenet.valid.top1"
 
@@ -36,7 +36,7 @@ def read_plan(*words: str) -> Any:
 
 
 def read_table(name: str) -> pd.DataFrame:
-    """Return the numbers that the table of a saved experiment shows; its home is `home` in the working folder."""
+    """Return the numbers in a saved experiment's table; the results directory is ./home."""
     return pd.read_csv(Path("home", "experiments", name, "laptop", f"{name}.details.csv")).dropna(subset="ours")
 
 
@@ -53,7 +53,7 @@ def read_weights(cell: str, seed: int = 0) -> bytes:
 
 @contextmanager
 def watch_updates(act: Callable[[int], None] | None = None) -> Iterator[list[int]]:
-    """Yield the numbers, from 1, of the updates that any training makes in this process; `act` follows each."""
+    """Yield the numbers, from 1, of the steps that any training run takes in this process; `act` follows each."""
     numbers: list[int] = []
 
     def count(optimizer: Optimizer, *_: object) -> None:

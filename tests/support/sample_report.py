@@ -84,7 +84,7 @@ def find_table(report: Page, name: str) -> Table:
 def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
-    Only finished pretrainings and untrained encoders have an evaluation. If several cells share a pretraining, its
+    Only fully pretrained and untrained encoders have an evaluation. If several cells share a pretraining run, its
     record is stored once.
     """
     rule = random.Random(f"{replicate.table}:{replicate.cell}:{replicate.seed}")

@@ -1,4 +1,4 @@
-"""Write the records and curves of runs into a home, without executing anything."""
+"""Write the records and curves of runs into a results directory, without running anything."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TOP1, VALID_TOP1 = "linear_imagenet.top1", "linear_imagenet.valid.top1"
 def write_run(
     runs: RunsFolder, spec: Spec, state: RunState = "done", updates: Iterable[int] = (1, 2, 3), **changes: Any
 ) -> None:
-    """Write the record of a run, and append a loss for each of these updates to its curve."""
+    """Write the record of a run, and append a loss for each of these steps to its curve."""
     key = run_key(spec)
     fields = {"started_unix_s": 1_000.5, "ended_unix_s": None if state == "running" else 2_000.25, "environment": {}}
     runs.write(Record(key=key, kind=spec.kind, state=state, spec=to_json_value(spec), commit="c0", **fields | changes))

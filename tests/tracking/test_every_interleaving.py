@@ -126,7 +126,7 @@ def storage(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def work(commit: str, runs: RunsFolder) -> None:
-    """Execute the run like a training: resume it, report and save each step, and write the results."""
+    """Imitate a training run: resume it, report and save each step, and write the results."""
     attempt = begin_attempt(runs, KEY, lambda _: Record(state="running", commit=commit, **FACTS))
     if not isinstance(attempt, Attempt):
         return

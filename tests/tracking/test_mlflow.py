@@ -1,4 +1,4 @@
-"""Check what a person finds in MLflow, with its own client, and that MLflow alone gives the tables of the records."""
+"""Check what a user finds in MLflow, with its own client, and that MLflow alone gives the tables of the records."""
 
 from __future__ import annotations
 
@@ -245,7 +245,7 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_updates(site: Site) -> None:
+def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_steps(site: Site) -> None:
     first, _ = write_sweep(finished=False).replicates
     run_ids = []
 

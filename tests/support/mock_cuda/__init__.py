@@ -40,7 +40,7 @@ MODELS = {
 
 
 def find_missing_requirement() -> str | None:
-    """Return what this machine lacks for the stand-in; None if nothing."""
+    """Return what this machine lacks for the mock runtime; None if nothing."""
     if not shutil.which("cc"):
         return "a C compiler"
     if not any(distributions(name="nvidia-cuda-runtime-cu12")):
@@ -63,7 +63,7 @@ def install_mock_cuda(folder: Path) -> None:
 def describe_gpus(
     folder: Path, model: str = "h100", count: int = 2, inherited: Mapping[str, str] = os.environ
 ) -> dict[str, str]:
-    """Return the environment variables with which a process sees these GPUs through the stand-in in `folder`.
+    """Return the environment variables with which a process sees these GPUs through the mock runtime in `folder`.
 
     A further variable, such as MOCK_GPU_BROKEN=node2:1, gives one GPU of one host an ECC error.
     """

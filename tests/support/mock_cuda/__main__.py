@@ -1,4 +1,4 @@
-"""Execute a command that sees stand-in GPUs. Give it a HARNESS_HOME of its own: its speeds would pass for a GPU's."""
+"""Run a command with mock GPUs. Use a separate HARNESS_HOME, or its speeds will be mistaken for a real GPU's."""
 
 import argparse
 import os
@@ -16,7 +16,7 @@ parser.add_argument("program")
 parser.add_argument("arguments", nargs=argparse.REMAINDER)
 options = parser.parse_args()
 if missing := find_missing_requirement():
-    parser.error(f"the stand-in needs {missing}")
+    parser.error(f"the mock CUDA runtime needs {missing}")
 
 with tempfile.TemporaryDirectory() as folder:
     install_mock_cuda(Path(folder))

@@ -1,6 +1,6 @@
 """Build the GPU kernels of BYOL's colour augmentation and training step with the real Inductor, Triton and ptxas.
 
-Run this module on stand-in GPUs, with the name of a JSON file in which it lists the graphs that it has built. It is one
+Run this module on mock GPUs, with the name of a JSON file in which it lists the graphs that it has built. It is one
 of 64 processes of Table 5b on ImageNet, but its ResNet-50 ends after the first block. No kernel is executed.
 """
 

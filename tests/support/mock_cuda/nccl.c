@@ -1,4 +1,4 @@
-/* Stand in for NCCL on one machine: the ranks exchange their tensors through a file that all of them map.
+/* Mock NCCL on one machine: the ranks exchange their tensors through a file that all of them map.
  *
  * Like NCCL, it waits for ever for a missing rank, and refuses two ranks on one GPU. It also refuses ranks that
  * disagree about a collective, for which NCCL would hang or return wrong numbers.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Stand in for nvidia-smi: print the name of each GPU, whatever the question.
+# Mock nvidia-smi: print the name of each GPU, whatever the arguments.
 for _ in $(seq "$MOCK_GPU_COUNT"); do
   echo "$MOCK_GPU_NAME"
 done

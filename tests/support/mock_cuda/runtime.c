@@ -1,4 +1,4 @@
-/* Stand in for CUDA's runtime and driver, cuBLAS and NVML. The memory of a GPU is that of the host, and kernels do
+/* Mock CUDA's runtime and driver, cuBLAS and NVML. The memory of a GPU is that of the host, and kernels do
  * nothing: cpu_kernels.py computes their results. The variables MOCK_GPU_* describe the GPUs.
  */
 

@@ -23,7 +23,7 @@ build() {
   fi
   echo 127.0.0.1 localhost >"$root/etc/hosts"
   for number in "${!hosts[@]}"; do echo "10.77.0.1$number ${hosts[number]}" >>"$root/etc/hosts"; done
-  echo 'Name=gpu File=/run/gpu[0-1]' >"$root/etc/slurm/gres.conf" # only the stand-in for CUDA can use them
+  echo 'Name=gpu File=/run/gpu[0-1]' >"$root/etc/slurm/gres.conf" # only the mock CUDA runtime can use them
   echo 'CgroupPlugin=cgroup/v1' >"$root/etc/slurm/cgroup.conf"    # unused, but slurmd would look for systemd
   cat >"$root/etc/slurm/slurm.conf" <<'CONF'
 ClusterName=test

@@ -1,4 +1,4 @@
-"""Create small pretrainings with a method from a Python file."""
+"""Create small pretraining runs with a method from a Python file."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def example_spec(name: str, **how: Any) -> PretrainSpec:
 
 
 def with_tiny_vit(spec: PretrainSpec, **arguments: float) -> PretrainSpec:
-    """Return the pretraining with a ViT of two blocks and AdamW; `arguments` are passed on to timm."""
+    """Return the pretraining spec with a ViT of two blocks and AdamW; `arguments` are passed on to timm."""
     shape = {"patch_size": 4, "embed_dim": 12, "depth": 2, "num_heads": 2}
     return replace(
         spec,

@@ -40,7 +40,7 @@ class RecordingObserver:
 
 
 def run_and_record(task: TaskWithRanks, folder: Path) -> RecordingObserver:
-    """Run a task to its end with a checkpoint after every update, and return its reports."""
+    """Run a task to its end with a checkpoint after every step, and return its reports."""
     observer = RecordingObserver()
     loop.train_to_end(
         loop.Training(

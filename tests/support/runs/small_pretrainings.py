@@ -1,4 +1,4 @@
-"""Create specs of small pretrainings without reading YAML files, and views of noise in place of a dataset."""
+"""Create small pretraining specs without reading YAML files, and views of noise in place of a dataset."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ MECHANISMS: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any]]] = {
 
 
 def mechanism_spec(name: str, **how: Any) -> PretrainSpec:
-    """Return a pretraining with one of the variants in `MECHANISMS`."""
+    """Return a pretraining run with one of the variants in `MECHANISMS`."""
     objective, model, optimizer = MECHANISMS[name]
     spec = pretrain_spec(objective, **how)
     return replace(spec, model=replace(spec.model, **model), optimizer=replace(spec.optimizer, **optimizer))
@@ -78,7 +78,7 @@ def mechanism_spec(name: str, **how: Any) -> PretrainSpec:
 def pretrain_spec(
     objective: dict[str, Any], *, update: int = 8, statistics: int = 8, epochs: int = 2, precision: Any = None
 ) -> PretrainSpec:
-    """Return a pretraining of the smallest encoder on the dataset `digits`.
+    """Return a pretraining run of the smallest encoder on the dataset `digits`.
 
     The learning rate has no warm-up, so that the first update changes the encoder. The default precision is torch's
     default dtype.
@@ -117,7 +117,7 @@ def supervised_spec(**how: Any) -> PretrainSpec:
 def initial_state(
     spec: PretrainSpec, device: torch.device = CPU, images: int = IMAGES, method_file: Path | None = None
 ) -> TrainingState:
-    """Return the state with which this process begins a pretraining on `images` images of ten classes."""
+    """Return the state with which this process begins pretraining on `images` images of ten classes."""
     ranks = Ranks.join(spec.schedule.batch_size, spec.schedule.bn_batch_size, device)
     return build_pretraining_state(spec, images, 10, ranks, method_file)
 

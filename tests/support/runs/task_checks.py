@@ -16,9 +16,9 @@ from tests.support.runs.recorded_run import run_and_record
 def assert_resumes_exactly(
     begin: Callable[[], Any], end: Callable[[Any, Path], Any], folder: Path, stops: tuple[int, ...]
 ) -> None:
-    """Check that a training that is stopped and resumed gives exactly the results of an undisturbed training.
+    """Check that a run that is stopped and resumed gives exactly the results of an uninterrupted run.
 
-    The training is stopped before each update in `stops`, in separate attempts. `end` gets the task and its folder, and
+    The run is stopped before each step in `stops`, in separate attempts. `end` gets the task and its folder, and
     returns the task's score.
     """
     whole = begin()
@@ -45,7 +45,7 @@ def assert_resumes_exactly(
 
 
 def _stop(task: Any, stop: int) -> None:
-    """Make the task raise InterruptedError before the update `stop`."""
+    """Make the task raise InterruptedError before step `stop`."""
     made = task.update
 
     def update(step: int, batch: Any) -> None:
@@ -59,7 +59,7 @@ def _stop(task: Any, stop: int) -> None:
 def results_after_two_updates(
     task: Any, end: Callable[[Any], dict[str, float]], change: Callable[[Any], None] = lambda _batch: None
 ) -> dict[str, Any]:
-    """Make two updates on batches altered by `change`, and return diagnostics, scores and the network's state."""
+    """Take two steps on batches altered by `change`, and return diagnostics, scores and the network's state."""
     for step, batch in zip(range(2), task.feed(0), strict=False):
         change(batch)
         task.update(step, batch)
@@ -71,7 +71,7 @@ def results_after_two_updates(
 def assert_same_on_two_ranks(
     work: Callable[..., dict[str, Any]], folder: Path, *given: Any, exact: float = 1e-8
 ) -> None:
-    """Check that a training on two ranks gives the same results as in one process, in float64.
+    """Check that training on two ranks gives the same results as in one process, in float64.
 
     `work`, a module-level function, is called with `given` and a folder.
     """

@@ -28,9 +28,9 @@ from tests.support.yaml_files import edit_yaml
 LASTING_FAULTS = ("server", "postgres", "frozen", "files", "disk")
 FAULT_KINDS = ("worker", "driver", "bit", "clock", *LASTING_FAULTS)
 FAULTS_PER_SWEEP = 11
-# read errors come on top, between these fractions of all updates, while pretrainings with checkpoints are running
+# read errors come on top, between these fractions of all steps, while pretraining runs have checkpoints
 READ_FAULT_FRACTIONS = (0.2, 0.4)
-LAST_FAULT_FRACTION = 0.9  # all faults happen before this fraction of all updates is done
+LAST_FAULT_FRACTION = 0.9  # all faults happen before this fraction of all steps is done
 DOWN_SECONDS = (2.0, 8.0)
 NEGATIVES = {"objective.beta": 1.0, "objective.temperature": 0.1}
 CELLS: dict[str, dict[str, Any]] = {
@@ -38,11 +38,11 @@ CELLS: dict[str, dict[str, Any]] = {
     "pred_ema_beta1": NEGATIVES,
     "simclr": {"objective.predictor": False, "objective.target": "online", **NEGATIVES},
 }
-# epochs of a pretraining; an epoch has 10 updates
+# epochs of a pretraining run; an epoch has 10 steps
 EPOCHS = 6
-# epochs of an evaluation; an epoch has 8 updates
+# epochs of an evaluation; an epoch has 8 steps
 EVALUATION_EPOCHS = 3
-# pause before each update, which leaves time for the faults
+# pause before each step, which leaves time for the faults
 PAUSE_S = 0.2
 # timeout for the sweep without faults, long enough for a busy machine
 UNDISTURBED_SECONDS = 600.0

@@ -18,7 +18,7 @@ Point = tuple[str, str, int, int, str]  # key, metric, step, time, value
 
 @dataclass(frozen=True)
 class PointDifference:
-    """The updates for which MLflow lacks a value, and those for which it has several, or one that no run reported."""
+    """The steps for which MLflow lacks a value, and those for which it has several, or one that no run reported."""
 
     points: int
     lost: Counter[Place]

@@ -64,7 +64,7 @@ FAILED = 2
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault: its kind, after which fraction of all updates it happens, and how long it lasts.
+    """A fault: its kind, after which fraction of all steps it happens, and how long it lasts.
 
     The kinds `worker`, `driver`, `server` and `postgres` kill a process. `frozen` stops a worker for a while, `files`
     keeps it from opening files, and `disk` from writing any. `bit` changes a bit in its last checkpoint and kills it,
@@ -86,7 +86,7 @@ class DisturbedSweep:
     def __init__(
         self, checkout: Checkout, updates: dict[str, int], say: Callable[[str], None], data: str, rival: bool
     ) -> None:
-        """Prepare the servers; `updates` gives the number of updates of each run by key.
+        """Prepare the servers; `updates` gives the number of steps of each run by key.
 
         With `rival`, a second sweep of the same table runs in another PID namespace; its workers suffer faults too.
         """
@@ -125,7 +125,7 @@ class DisturbedSweep:
         self._servers.close()
 
     def inject(self, fault: Fault, draw: random.Random) -> None:
-        """Cause the fault as soon as the sweep has made the stated fraction of its updates."""
+        """Cause the fault as soon as the sweep has made the stated fraction of its steps."""
         self._until(lambda: self._share() >= fault.share)
         share = self._share()
         causes = {

@@ -21,7 +21,7 @@ def assert_same_outcome(disturbed: Checkout, undisturbed: Checkout, uri: str, sa
     got = _outcome(disturbed)
     for what, told in wanted.items():
         assert got.get(what) == told, f"{what}: {got.get(what)}, undisturbed {told}"
-    say(f"{len(wanted) - 1} runs: table, results and curves are those of the undisturbed sweep, to the bit")
+    say(f"{len(wanted) - 1} runs: table, results and curves are bit-identical to the undisturbed sweep")
     found = compare_with_mlflow(RunsFolder(disturbed.home / "runs"), uri)
     say(f"{found.points} points in MLflow: {found.lost.total()} lost, {found.doubled.total()} doubled")
     assert not found.lost, found.lost
@@ -49,7 +49,7 @@ def processes_of_home(home: Path) -> Iterator[int]:
 
 
 def last_step(home: Path, key: str) -> int:
-    """Return the last reported update of a run."""
+    """Return the last reported step of a run."""
     points = MetricLog(RunsFolder(home / "runs").attempt_folder(key) / "spool.jsonl").read()
     return points[-1].step if points else 0
 
