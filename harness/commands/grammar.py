@@ -13,6 +13,7 @@ import yaml
 
 from harness.commands.arguments import add_profile, positive_int
 from harness.config.site_settings import SITE_VARIABLES
+from harness.config.yaml_document import DecimalLoader
 from harness.core.errors import ConfigError
 from harness.core.text import Say, print_notice
 from harness.study.study import Study
@@ -68,7 +69,7 @@ class _AddSetting(Action):
         if setting in known:
             raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
         try:
-            values = [_spell_infinity(value) for value in yaml.safe_load(f"[{text}]")]
+            values = [_spell_infinity(value) for value in DecimalLoader(f"[{text}]").get_single_data()]
         except yaml.YAMLError:
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
         value: object = values

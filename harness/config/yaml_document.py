@@ -30,6 +30,17 @@ _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _COLLECTION_TAGS = (yaml.resolver.Resolver.DEFAULT_MAPPING_TAG, yaml.resolver.Resolver.DEFAULT_SEQUENCE_TAG)
 
 
+class DecimalLoader(yaml.SafeLoader):
+    """A safe loader that reads 010 as 10, as in YAML 1.2. PyYAML reads it as the octal number 8."""
+
+    def construct_decimal(self, node: yaml.ScalarNode) -> int:
+        digits = str(node.value).replace("_", "")
+        return int(digits if digits.lstrip("+-").isdigit() else self.construct_yaml_int(node))
+
+
+DecimalLoader.add_constructor("tag:yaml.org,2002:int", DecimalLoader.construct_decimal)
+
+
 @dataclass(frozen=True)
 class YamlDocument:
     """The content of a YAML file. All callers of `read_yaml` share this object, so they must not modify it.
@@ -117,7 +128,7 @@ class _NodeConverter:
     def __init__(self, path: Path, lines: dict[str, int]) -> None:
         self._path = path
         self._lines = lines
-        self._loader = yaml.SafeLoader("")
+        self._loader = DecimalLoader("")
         self._values = 0
 
     def convert(self, node: yaml.Node, key: str) -> Any:

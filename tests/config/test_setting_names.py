@@ -16,6 +16,7 @@ from harness.commands.grammar import make_study
 from harness.config.method_names import list_methods
 from harness.config.saving import save_experiment
 from harness.config.setting_names import list_pretraining_names
+from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
@@ -143,6 +144,13 @@ def test_a_recipe_error_suggests_the_correct_form(content: str, names: list[str]
     Path("mine.yaml").write_text(content)
     with raises_naming(ConfigError, *names):
         select("mine.yaml")
+
+
+@pytest.mark.parametrize(("text", "value"), [("010", 10), ("[064, -010, 0]", [64, -10, 0]), ("run-010", "run-010")])
+def test_a_leading_zero_does_not_mean_octal(text: str, value: object) -> None:
+    assert parse_arguments(["plan", "byol", "--set", f"epochs={text}"]).set == {"epochs": value}
+    Path("mine.yaml").write_text(f"epochs: {text}")
+    assert read_yaml(Path("mine.yaml")).data == {"epochs": value}
 
 
 def test_help_is_not_a_setting() -> None:
