@@ -246,6 +246,8 @@ def _repeat_row(
             keys[repr(combination)] = find_key(_apply_combination(experiment, row, combination))
         return keys[repr(combination)]
 
+    if not experiment.is_as_saved:  # 1.0 repeats 1, but version 0.4 accepted both, and its results must stay readable
+        combinations = [combinations[combinations.index(one)] for one in combinations]
     effective_values = _keep_effective_values(combinations, experiment.grid, find_key_of)
     cells: dict[str, DeclaredCell] = {}
     for trial, (combination, effective) in enumerate(zip(combinations, effective_values, strict=True), 1):

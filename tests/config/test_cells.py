@@ -298,6 +298,11 @@ def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None
     assert combinations() == [{}]
 
 
+def test_a_saved_sweep_with_two_spellings_of_a_value_stays_readable() -> None:
+    saved = Experiment(recipe="byol_r50_300ep", grid={"a.x": [1, 1.0]}, was_saved=True)
+    assert [cell.name for cell in list_cells(saved)] == ["x1", "x1.0"]
+
+
 def test_ranges_match_numpy() -> None:
     """Check the values of logarithmic and linear ranges, which are rounded to three digits."""
     log = [one["a"] for one in combinations(grid={"a": "log:0.003:2:7"})]
@@ -330,6 +335,8 @@ def test_a_sweep_survives_a_yaml_round_trip(
         ({"name": "5b"}, ["--name", "5b"]),
         ({"name": "../x"}, ["--name", "../x"]),
         ({"seeds": 0}, ["SEEDS=0", 1000]),
+        ({"grid": {"a.x": [1, 1]}}, ["--grid", "a.x", "x1"]),
+        ({"grid": {"a.x": [1, 1.0]}}, ["--grid", "a.x", "x1"]),
         ({"grid": {"a.x": []}}, ["--grid", "a.x", "[]"]),
         ({"grid": {"a.x": "log:0:1:5"}}, ["--grid", "a.x", "log:0:1:5"]),
         ({"grid": {"a.x": "log:1e999:1:2"}}, ["--grid", "a.x", "log:1e999:1:2"]),
