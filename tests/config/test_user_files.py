@@ -16,6 +16,7 @@ from harness.cli import main
 from harness.config.expanded_table import CellReplicate
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
+from harness.specs.datasets import SYNTHETIC_SUFFIX
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.pretraining import PretrainSpec
@@ -231,6 +232,13 @@ def test_the_recipe_of_a_method_accepts_short_and_old_names(recipe: dict[str, An
     spec = replicate.encoder
     assert (spec.global_batch_size, spec.bn_batch_size, replicate.evaluation.batch_size) == (512, 512, 64)
     assert spec.data.views.further["local"].crop_scale == (0.1, 0.2)
+
+
+@pytest.mark.parametrize("extends", ["", "extends: laptop"])
+def test_a_profile_accepts_the_old_name_of_synthetic_datasets(extends: str) -> None:
+    text = f"profile: old\ndescription: old\nmachine: cpu\nstand_ins: true\n{extends}"
+    Path("experiments/profiles/old.yaml").write_text(text)
+    assert first("byol", profile="old").encoder.data.dataset == f"imagenet{SYNTHETIC_SUFFIX}"
 
 
 def test_a_profile_accepts_the_names_of_version_0_4() -> None:
