@@ -35,7 +35,7 @@ LEAST_TAU = 0.001  # τ = 0 would turn the EMA target into a stop-gradient targe
 # Reference values from the paper's ablations, used if a recipe has no trust coefficient or τ.
 USUAL_TRUST = 0.001
 USUAL_TAU = 0.99
-GAIN = 1000  # chosen on validation images (docs/methods.md#the-example-methods)
+GAIN = 1000  # chosen on validation images (docs/methods.md#example-methods)
 
 
 def follow_training_length(
