@@ -80,13 +80,14 @@ source: Shi et al. 2020 (arXiv 2011.10944), Table 1; three seeds; its authors do
 notes:
   - Lower is better for the align and uniform losses, which are means over the last 10 epochs. Alignment is measured on
     the predictions, and uniformity on the encoder's output.
-  - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
-    nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). Our results may therefore exceed the
+  - Other recipes for BYOL on CIFAR-10 with a ResNet-18 at 32 px score far above this paper's 64 to 71 (86.9 with
+    kNN in lightly, 92.58 with a linear classifier in solo-learn). Our results may therefore exceed the
     paper's.
   - The paper's row Rand-Baseline is two rows here. The first is the untrained encoder alone. The second adds an
     untrained projector and linear predictor, and passes the training batches through them with a learning rate of 0, to
     measure the two losses. Its accuracy differs from the first row's only because batch norm has then seen the images.
   - "Six of the paper's numbers are uncertain transcriptions: the uniform losses of BYOL, BYOL-LP, TanBYOL-LP, BYOL-NP
     and BYOL'-NP, and the align loss of Rand-Baseline."
+  - The paper gives the uniform loss of RAFT-NP as -0.006; we round it to -0.01, as the paper's Table 3 does.
 doubts:
   - BYOL's top-1 accuracy is 64.32 in this table, but 68.08 ± 0.84 in the text of the RAFT paper.

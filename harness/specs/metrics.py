@@ -1,16 +1,16 @@
-"""Define the metrics that tables show, and the counts that figures show as rings; an evaluation lists its own."""
+"""Define the common table metrics, and the histograms for ring figures. Evaluations declare additional metrics."""
 
 from __future__ import annotations
 
 import math
 from dataclasses import dataclass, replace
 
-GRID_EDGE_FLAG = "grid_edge"  # the flag of an evaluation that has chosen the smallest or largest value of a grid
+GRID_EDGE_FLAG = "grid_edge"  # set if an evaluation's best hyperparameter is the smallest or largest value tried
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
 REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
 PROJECTION_UNIFORMITY = "pretrain.uniform"  # the only uniformity that runs of version 0.4 have
 SUPERVISED_SCORES = ("pretrain.top1", "pretrain.top5")  # the accuracies of a supervised pretraining on the test split
-# These classifiers have seen the labels of the validation split, so they have no score there, and select nothing.
+# These classifiers have seen the validation labels, so they have no validation score and cannot select models.
 CLASSIFIER_SCORES = (ONLINE_TOP1, *SUPERVISED_SCORES)
 
 
@@ -19,13 +19,13 @@ class Metric:
     """A metric that tables can show in a column.
 
     Attributes:
-        name: the name of a score, such as `top1`, which an evaluation reports after its own name: `semi.top1`, and
+        name: the name of the score, such as `top1`. An evaluation reports it with a prefix: `semi.top1`, and
             `semi.valid.top1` on the validation split.
         title: the heading of the metric's column.
         digits: the number of significant digits if the unit is `1`, otherwise the number of decimals.
-        guesses: for an accuracy or an error rate in percent, how many classes a classifier may guess for an image, such
-            as 5 for top-5 accuracy; None for any other metric.
+        guesses: the k of a top-k accuracy or error rate in percent; None for any other metric.
         higher_is_better: False for an error rate or a loss.
+        number_format: a format such as `.2e` that replaces `digits`, for values that span orders of magnitude.
 
     """
 
@@ -35,9 +35,12 @@ class Metric:
     digits: int
     guesses: int | None = None
     higher_is_better: bool = True
+    number_format: str = ""
 
     def format_value(self, value: float) -> str:
         """Format a value of this metric for a table, with its trailing zeros."""
+        if self.number_format:
+            return format(value, self.number_format)
         if self.unit == "1":
             return f"{value:#.{self.digits}g}".removesuffix(".")
         return f"{value:.{self.digits}f}"
@@ -61,7 +64,7 @@ class Metric:
 
 @dataclass(frozen=True)
 class DirectionCounts:
-    """How many representations pointed into each sector of a circle after `update` updates of a pretraining."""
+    """A histogram of the angles of the representations after `update` pretraining steps."""
 
     update: int
     counts: tuple[int, ...]
@@ -93,17 +96,17 @@ TOP5 = Metric("top5", "Top-5", "percent", 1, guesses=5)
 MEAN_PER_CLASS = Metric("mean_per_class", "Mean per class", "percent", 1, guesses=1)
 MAP11 = Metric("map11", "11-point mAP", "percent", 1)
 
-# The metrics with a complete name: mostly those of a pretraining itself, and facts about views and datasets.
+# Metrics with a fixed full name: mostly pretraining metrics, and properties of views and datasets.
 NAMED_METRICS = (
     replace(TOP1, name="linear_raft.top1", digits=2),  # as the RAFT paper prints it
     replace(TOP1, name="pretrain.top1"),
     replace(TOP5, name="pretrain.top5"),
     replace(TOP1, name=ONLINE_TOP1, title="Online top-1"),
     Metric("pretrain.effective_rank", "Effective rank", "1", 3),
-    Metric("pretrain.spread", "Spread", "1", 3),
+    Metric("pretrain.spread", "Output std", "1", 3),
     Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
-    Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
-    Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False),
+    Metric("pretrain.align", "Align", "1", 3, higher_is_better=False, number_format=".2e"),
+    Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False, number_format="z.2f"),
     Metric(PROJECTION_UNIFORMITY, "Uniform (projections)", "1", 3, higher_is_better=False),
     Metric("views.t", "T", "share", 1),
     Metric("views.t_prime", "T'", "share", 1),

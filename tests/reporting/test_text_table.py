@@ -68,6 +68,16 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
     assert mentions(read_facts(example("extras", "complete")), 3, 1)
 
 
+@pytest.mark.parametrize("name", ["5b", "1a", "2a", "9"])
+def test_a_toy_caption_starts_with_the_subject_and_does_not_claim_imagenet(example: Build, name: str) -> None:
+    made = example(name, "complete", "laptop")
+    subject, _, setup = made.caption.partition(". Our ")
+    assert subject.startswith(made.layout.caption.partition(" (")[0])
+    assert "ImageNet" not in subject or "toy" in subject
+    assert "epochs" not in subject
+    assert "digits" in setup
+
+
 def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
     told = {
         "byol": ("72.5", "72.5", "72.5"),
@@ -119,7 +129,9 @@ def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: in
         (_number(72.46, 0.2501), "72.5 ± 0.3"),
         (_number(72.46, 0.5, "linear_raft.top1"), "72.46 ± 0.50"),
         (_number(-2.071, 0.0004, "pretrain.uniform"), "-2.07"),
-        (_number(0.00785, 5.43e-5, "pretrain.align"), "0.00785 ± 0.00005"),
+        (_number(0.00785, 5.43e-5, "pretrain.loss"), "0.00785 ± 0.00005"),
+        (_number(0.00785, 5.43e-5, "pretrain.align"), "7.85e-03 ± 0.05e-03"),
+        (_number(-1e-5, 1e-6, "pretrain.representation_uniform"), "0.00"),
         (_number(-2.071, 0.1234, "pretrain.uniform"), "-2.07 ± 0.12"),
         (_number(1.94e-10, 5.43e-11, "pretrain.align"), "1.94e-10 ± 0.54e-10"),
         (_number(1.94e-10, 0, "pretrain.align"), "1.94e-10"),
@@ -138,6 +150,13 @@ def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: in
 )
 def test_our_numbers_are_printed_with_their_spread_and_signs(number: CellNumber, text: str) -> None:
     assert format_our_number(number) == text
+
+
+@pytest.mark.parametrize("name", ["raft1", "raft3"])
+def test_each_column_of_rafts_tables_has_one_number_format(example: Build, name: str) -> None:
+    for column in list_number_columns(example(name, "complete")):
+        fractions = [entry.text.split()[0].partition(".")[2] for entry in column.entries if entry.text]
+        assert len({re.sub(r"[-+\d]", "0", fraction) for fraction in fractions}) == 1, column.title
 
 
 def test_published_numbers_keep_their_digits() -> None:
