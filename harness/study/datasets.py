@@ -1,4 +1,4 @@
-"""Find out which datasets the selected tables need, and prepare those that can be generated."""
+"""Find out which datasets the selected tables need, and generate the toy datasets among them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 
 from harness.config.expanded_table import ExpandedTable
+from harness.config.labels import title_dataset
 from harness.config.profile import read_profile
 from harness.config.site_settings import data_folder
 from harness.core.errors import DataError
@@ -16,7 +17,7 @@ from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
 from harness.specs.datasets import MANIFEST, SYNTHETIC_SUFFIX, dataset_facts, is_public, list_datasets
 
-_PREPARE_AGAIN = "name the folder or parquet files with --data, or prepare them under a new name"
+_PREPARE_AGAIN = "pass the folder or parquet files to --data, or prepare them under a new name"
 
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
@@ -24,14 +25,15 @@ def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     if IMAGE_COUNT_TABLE not in tables:
         return {}
     file, _ = read_profile(profile)
-    ending = SYNTHETIC_SUFFIX if file.synthetic_datasets else ""
-    return {name: name + ending for name in COUNTED_DATASETS}
+    if not file.synthetic_datasets:
+        return {name: name for name in COUNTED_DATASETS}
+    return {name: file.datasets.get(name, name + SYNTHETIC_SUFFIX) for name in COUNTED_DATASETS}
 
 
 def inspect_datasets(tables: Iterable[str], profile: str, site: Site, runs: Sequence[NeededRun]) -> PreparedDatasets:
     """Return the number of images in each dataset of Table 10, and the commands that prepare the missing datasets.
 
-    `runs` are those of the tables; there are none if the results come from an exported file or an MLflow server.
+    `runs` are the tables' runs; the list is empty if the results come from an exported file or an MLflow server.
     """
     counted = table10_datasets(tables, profile)
     missing = [run for run in runs if run.is_missing]
@@ -55,7 +57,17 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, runs: Sequ
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
     is_synthetic = any(name.endswith(SYNTHETIC_SUFFIX) for name in counted.values())
-    return PreparedDatasets(counts, is_synthetic, commands)
+    return PreparedDatasets(counts, is_synthetic, commands, _describe_toy_datasets(counted) if is_synthetic else ())
+
+
+def _describe_toy_datasets(counted: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the legend of Table 10 for a profile that replaces the paper's datasets with toy data."""
+    lines = [
+        f"Our runs use {title_dataset(name)} instead of {title_dataset(cell)}."
+        for cell, name in counted.items()
+        if not name.endswith(SYNTHETIC_SUFFIX)
+    ]
+    return (*lines, f"{'Every other' if lines else 'Every'} dataset is replaced by a small synthetic dataset.")
 
 
 def join_commands(commands: Collection[str]) -> str:
@@ -72,7 +84,7 @@ def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
 
 
 def find_absent_datasets(plan: Plan, site: Site) -> dict[str, DataError]:
-    """Return why each dataset is missing that the user has to provide; raise DataError if no pretraining can start."""
+    """Return an error for each missing dataset that the user must prepare; raise it if no pretraining can start."""
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
 
     absent = inventory.find_missing_datasets({run.dataset for run in plan.missing}, site.data)
@@ -85,7 +97,7 @@ def ensure_datasets(plan: Plan, site: Site, say: Say) -> Plan:
     """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
 
     Generated datasets are written when they are first needed. Runs that wait for a dataset that the user has to provide
-    are left out with a warning. Raises DataError if this is true of every pretraining.
+    are left out with a warning. Raises DataError if this leaves out every pretraining run.
     """
     wanted = {run.dataset for run in plan.missing}
     if not wanted:
@@ -115,12 +127,12 @@ def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> Non
 def warn_of_old_splits(expansions: Iterable[ExpandedTable]) -> None:
     """Name the custom datasets in which val/ or test/ is not held out, because an earlier version prepared them."""
     for name in _list_datasets_with_old_splits(expansions):
-        problem = f"{name} has the splits of an earlier version, which pretrain on val/ or test/"
+        problem = f"{name} was prepared by an earlier version, which included val/ or test/ in pretraining"
         print_notice(f"{problem}; to hold these images out, {_PREPARE_AGAIN}")
 
 
 def refuse_old_splits(expansions: Iterable[ExpandedTable]) -> None:
-    """Raise DataError if a new experiment uses such a dataset; a saved experiment keeps its meaning, and continues."""
+    """Raise DataError if a new experiment uses such a dataset; saved experiments may keep using it."""
     new = [one for one in expansions if not one.experiment.was_saved]
     if names := _list_datasets_with_old_splits(new):
         raise DataError(f"only saved experiments may continue on the old splits of {names[0]}", _PREPARE_AGAIN)

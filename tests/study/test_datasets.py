@@ -44,7 +44,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def pretrained(home: Path, table: str, profile: str) -> None:
-    """Write records as if all pretrainings of a table had finished."""
+    """Write records as if all pretraining runs of a table had finished."""
     for key, spec in expand_table(table, profile).runs().items():
         if isinstance(spec, PretrainSpec):
             facts = {
@@ -112,14 +112,22 @@ def test_table_10_has_the_sizes_of_the_synthetic_datasets_before_they_are_genera
     rows = counted("laptop")
     assert {row["status"] for row in rows.values() if row["paper"]} == {"complete"}
     for name in COUNTED_DATASETS:
-        assert main(["prepare", f"{name}-stand-in"]) == 0
-        dataset = open_dataset(f"{name}-stand-in", tmp_path / "data")
+        used = "digits" if name == "imagenet" else f"{name}-stand-in"
+        assert main(["prepare", used]) == 0
+        dataset = open_dataset(used, tmp_path / "data")
         there = {split: len(np.load(dataset.folder / "lists" / f"{split}.npy")) for split in SPLITS}
         there["classes"] = len(dataset.manifest.classes)
         assert {what: float(rows[name, what]["ours"]) for what in there} == there
     assert float(rows["flowers", "original_train"]["ours"]) == 120, "its owner provides the validation split"
     assert float(rows["pets", "original_train"]["ours"]) == 150
     assert {row["verdict"] for row in rows.values()} == {""}
+
+
+def test_table_10_counts_and_names_the_digits_where_they_replace_imagenet() -> None:
+    assert main(["report", "table10"]) == 0
+    rows = counted("laptop")
+    assert [float(rows["imagenet", what]["ours"]) for what in ("classes", "test")] == [10, 500]
+    assert "digits" in Path("tables/built/laptop/table10.tex").read_text()
 
 
 def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -181,7 +189,7 @@ def test_one_missing_dataset_holds_back_only_its_cells(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Check that all other runs start at the paper's scale, also if some pretrainings need the missing dataset."""
+    """Check that all other runs start at the paper's scale, even if some pretraining runs lack their dataset."""
     prepare_all_but(absent, tmp_path / "data", monkeypatch)
     if lost_files:
         manifest_of(absent, tmp_path / "data" / absent)

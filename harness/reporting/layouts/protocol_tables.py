@@ -40,14 +40,16 @@ class PreparedDatasets:
 
     Attributes:
         counts: our numbers for Table 10, by cell and metric.
-        synthetic: whether the numbers in `counts` are those of generated stand-ins instead of the real datasets.
+        synthetic: whether the numbers in `counts` describe toy data instead of the real datasets.
         commands: the commands that prepare missing datasets, by table and by the cell whose runs need them.
+        legend: the lines below Table 10 that say which datasets replace the paper's.
 
     """
 
     counts: Mapping[tuple[str, str], float] = field(default_factory=dict)
     synthetic: bool = False
     commands: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
+    legend: tuple[str, ...] = ()
 
 
 def protocol_cells(table: str) -> tuple[str, ...]:
