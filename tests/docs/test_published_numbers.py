@@ -11,9 +11,13 @@ import pytest
 import harness
 from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
+from harness.reporting.markdown import escape_markdown
+from harness.reporting.notes import describe_origin
+from harness.study.selection import select_findings
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
+from tests.support.recorded_runs import export_table_5
 from tools.site.results import compose_page, draw_figures
 
 RESULTS = CHECKOUT / "docs" / "results"
@@ -37,16 +41,40 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
     study = harness.Study("tables", source=RESULTS / "laptop.json.gz")
     report = study.report()
     drawings = draw_figures(study, report)
-    assert compose_page(report, drawings) == (RESULTS / "laptop" / "README.md").read_text(), "run `make docs`"
+    page = compose_page(report, drawings)
+    assert page.count(escape_markdown(describe_origin(*report.tables.values()))) == 1
+    assert page == (RESULTS / "laptop" / "README.md").read_text(), "run `make docs`"
     assert [drawing.figure for drawing in drawings] == list(FIGURES)
     for name, table in report.tables.items():
         for number in table.expected_numbers:
             is_newer_than_the_runs = number.metric == "pretrain.representation_uniform"
             assert number.status == ("unmeasured" if is_newer_than_the_runs else "complete"), name
 
+    shown = {key for expansion in study.selection.expansions for key in expansion.runs()}
+    assert shown.issuperset(ResultsFile(RESULTS / "laptop.json.gz").keys()), "every recorded seed is shown"
     (findings,) = (path for path in report.files if path.name == "findings.csv")
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
-    assert {number.seeds for number in report.tables["17"].expected_numbers} == {1}, "only its findings have more"
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given() -> None:
+    tables = harness.Study(["1a", "21"], source=RESULTS / "laptop.json.gz").report().tables
+    assert {number.seeds for number in tables["1a"].expected_numbers} == {3}
+    mixed = tables["21"]
+    assert {(number.seeds, number.status) for number in mixed.expected_numbers} == {(1, "complete"), (3, "complete")}
+    names = mixed.layout.short_names([number.cell for number in mixed.expected_numbers if number.seeds == 3])
+    assert any(mentions(line, 3, *names) for line in mixed.layout.legend)
+    assert set(harness.results("1a", seeds=1, source=RESULTS / "laptop.json.gz")["seed"]) == {0}
+
+
+@pytest.mark.slow
+def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_checkout: Path) -> None:
+    """Table 16 shares its BYOL baseline with Table 5b, so only that cell has three seeds in this file."""
+    file = export_table_5(own_checkout)
+    findings = select_findings(harness.Study("findings", source=file).selection, ResultsFile(file))
+    seeds = {one.table: len(one.seeds) for one in findings.expansions}
+    assert (seeds["5b"], seeds["16"]) == (3, 1)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from harness import Study
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.figures.paper_figure import draw_paper_figure
 from harness.reporting.markdown import escape_markdown, render_markdown
-from harness.reporting.notes import list_warnings
+from harness.reporting.notes import describe_origin, list_warnings
 from harness.reporting.table import Table
 from harness.study.report import Report
 from harness.tracking.results_file import ResultsFile
@@ -23,26 +23,29 @@ INTRODUCTION = f"""\
 
 <!-- `python -m tools.site.results` writes this page, and `make docs` calls it. -->
 
-**Our numbers here come from handwritten digits and generated images. They show the harness, and say nothing about
-ImageNet.** A tiny ResNet stands in for every network, and the [profile](../../profiles.md) `laptop` shortens every
-training. For photographs, see the [results on CIFAR-10](../README.md).
+**These results come from toy data (handwritten digits and synthetic images). They demonstrate the harness and say
+nothing about ImageNet.** The `laptop` [profile](../../profiles.md) replaces every network with a tiny ResNet and
+shortens every run. For natural images, see the [results on CIFAR-10](../README.md).
 
-[The same as a PDF](paper.pdf) · [Findings](#findings) · [Tables](#tables) · [Figures](#figures)
+[PDF version](paper.pdf) · [Findings](#findings) · [Tables](#tables) · [Figures](#figures)
 
-The findings have three seeds, and most tables one. The digits have 500 test images, so a difference of a point or two
-may be chance; with ten classes, their top-5 says nothing. Most generated datasets have 50, so one image is worth two
-points.
+Every recorded seed is shown: three for Table 5b and for the runs behind the findings, and one for most other runs.
+Where rows differ, the table's legend lists the results with three seeds. The digits have 500 test images, so a
+difference of a point or two may be noise, and top-5 accuracy means little with ten classes. Most synthetic datasets
+have 50 test images, so one image is worth two points.
 
 ```
-make report FROM={RESULTS}    # rebuilds all of this, with the notes and LaTeX; trains nothing
-make tables && .venv/bin/harness run findings 5b --seeds 3    # trains it again, in about 90 minutes
+make report FROM={RESULTS}    # rebuilds these tables and figures in tables/built/, without training
+make paper FROM={RESULTS}     # rebuilds the PDF
+make tables && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in about 90 minutes
 ```
 """
 
 
 def compose_page(report: Report, drawings: list[Drawing]) -> str:
     (findings,) = (path for path in report.files if path.name == "findings.md")
-    parts = [INTRODUCTION, "## Findings\n", findings.read_text(encoding="utf-8"), "## Tables\n"]
+    origin = escape_markdown(describe_origin(*report.tables.values())) + "\n"
+    parts = [INTRODUCTION, origin, "## Findings\n", findings.read_text(encoding="utf-8"), "## Tables\n"]
     parts.append(" · ".join(map(link_table, report.tables.values())) + "\n")
     for table in report.tables.values():
         parts += describe_table(table)
@@ -90,7 +93,7 @@ def write_results() -> None:
     if paper.files[-1].suffix == ".pdf":
         shutil.copyfile(paper.files[-1], folder / "paper.pdf")
     else:
-        print(f"{FOLDER}/paper.pdf stays as it is: {paper.lines[-1]}")
+        print(f"{FOLDER}/paper.pdf was not updated: {paper.lines[-1]}")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
@@ -71,18 +71,18 @@ RELEASED_ENCODER_CELLS = {
     "res50x1_crop_and_blur_only.pkl": ("17", "byol_crop_and_blur_only"),
     "res50x1_crop_and_color_only.pkl": ("17", "byol_crop_and_color_only"),
 }
-# what the table of a sweep without an evaluation shows; supervised training has only the last
+# the metrics of a sweep without an evaluation; supervised training reports only the loss
 TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss")
-# the settings of which every caption states the values, in words of its own
+# the settings that every caption already describes
 _STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
-# the settings that a caption leaves out if they are set to the value of another one
+# a caption omits the first setting of a pair if it equals the second
 _USUALLY_EQUAL = {"schedule.bn_batch_size": "schedule.batch_size", "evaluate.data.image_size": "data.image_size"}
-# every method has its own objective, and the others only identify a run
+# every method has its own objective, and the other two settings only identify a run
 _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
 def build_layout(expansion: ExpandedTable) -> TableLayout:
-    """Return the layout of an experiment's table; raise ConfigError if a label or a published number has no place."""
+    """Return the layout of an experiment's table; raise ConfigError for an unknown name in labels or published."""
     experiment = expansion.experiment
     if experiment.matrix and not _find_matrix_axis(expansion):
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
@@ -114,6 +114,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
             *_describe_method_differences(expansion),
             *_describe_varied_probes(expansion),
             *_describe_snapshots(expansion),
+            *_describe_extra_seeds(layout, expansion),
             *experiment.legend,
         ),
         notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
@@ -121,7 +122,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
 
 
 def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
-    """Return a layout that knows the winners; only the trials of a search are sorted by their validation scores."""
+    """Add the winners to a layout, and sort the trials of a search by validation score."""
     layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(expansion, frame))))
     if not layout.validation_metric:
         return layout
@@ -139,7 +140,7 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
 
     def rank(row: Row) -> tuple[bool, int, float]:
         cell = str(row["cell"])
-        # the untrained encoder is no candidate, so it is last whatever its score
+        # the untrained encoder is not a candidate, so it is last whatever its score
         return is_before_training(cell), groups.index(row.get(GROUP_KEY)), -scores.get(cell, -math.inf)
 
     return replace(layout, rows=tuple(sorted(layout.rows, key=rank)))
@@ -157,13 +158,13 @@ def _read_published(experiment: Experiment, replicate: CellReplicate) -> dict[st
 
 
 def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
-    """Return the person's own texts that are LaTeX, also as they are spelled inside a sentence."""
+    """Return the user's LaTeX texts, including the lower-case forms that are used inside sentences."""
     texts = [text for text in list_own_texts(experiment) if is_latex(text)]
     return (*texts, *map(lower_heading, texts))
 
 
 def _list_labelled_names(layout: TableLayout, expansion: ExpandedTable) -> list[str]:
-    """Return all that a user can give a label: columns, settings, metrics, values that are texts, cells and rows."""
+    """Return every name that accepts a label: columns, settings, metrics, string values, cells and rows."""
     experiment = expansion.experiment
     names = [*layout.columns, *layout.axes, *experiment.varied, *experiment.set]
     names += [column.metric for column in layout.number_columns()]
@@ -185,7 +186,7 @@ def _check_names(experiment: Experiment, section: str, names: Iterable[str], kno
 def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
     """Yield a line with the settings, besides objective and grid, in which compared methods differ."""
     experiment = expansion.experiment
-    if experiment.cells:  # such a table says itself what its rows change
+    if experiment.cells:  # explicitly listed cells already show what they change
         return
     settings_by_row = {}
     for replicate in expansion.replicates:
@@ -205,23 +206,34 @@ def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
 
 
 def _describe_varied_probes(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield a line if the evaluation is varied, which the row before training has no part in."""
+    """Yield a legend line if the sweep varies the evaluation, since the encoder before training is not swept."""
     varied = [setting for setting in expansion.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
     if varied and any(map(is_before_training, expansion.cells)):
-        yield f"The row before training has only the default {_join_titles(expansion.experiment, varied)}."
+        yield f"The encoder before training uses only the default {_join_titles(expansion.experiment, varied)}."
 
 
 def _check_snapshots_can_compete(expansion: ExpandedTable) -> None:
     snapshots = set().union(*expansion.snapshot_groups)
     for replicate in expansion.replicates:
         if replicate.cell in snapshots and not replicate.validation_metric and expansion.experiment.test != "all":
-            problem = f"{replicate.test_metric} has no score on a validation split, by which to choose a snapshot"
-            raise expansion.experiment.error("encoders", f"{problem}; name a single one, or add --test all")
+            problem = f"{replicate.test_metric} has no validation score, which is needed to choose a snapshot"
+            raise expansion.experiment.error("encoders", f"{problem}; name a single snapshot, or add --test all")
 
 
 def _describe_snapshots(expansion: ExpandedTable) -> Iterator[str]:
     if expansion.snapshot_groups and expansion.experiment.test == "chosen":
         yield "The snapshots of one pretraining run count as one method."
+
+
+def _describe_extra_seeds(layout: TableLayout, expansion: ExpandedTable) -> Iterator[str]:
+    """Yield which cells have several seeds, if a results file has more seeds for some cells than for others."""
+    shown = layout.locate_cells()
+    counts = Counter(one.cell for one in expansion.replicates if one.cell in shown)
+    if all(count == len(expansion.seeds[: expansion.declared[cell].seeds]) for cell, count in counts.items()):
+        return
+    for seeds in sorted(set(counts.values()))[1:]:
+        names = layout.short_names([cell for cell, count in counts.items() if count == seeds])
+        yield f"{seeds} seeds: {'; '.join(names)}."
 
 
 def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
@@ -233,11 +245,11 @@ def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
             yield f"The value of {setting} does not apply to {join_words(rows)}."
 
 
-# A table that no paper has
+# Tables of custom experiments
 
 
 def _derive_layout(expansion: ExpandedTable) -> TableLayout:
-    """Return a layout with the cells in the order in which they were typed, labelled by the values that they use."""
+    """Return a layout with the cells in the order that the user gave, labelled by the values that they use."""
     experiment = expansion.experiment
     names = expansion.name_all_cells()
     columns = _choose_label_columns(expansion)
@@ -299,7 +311,7 @@ def _label_cell(expansion: ExpandedTable, cell: DeclaredCell) -> Row:
 
 
 def _repeat_for_dropped_values(expansion: ExpandedTable, cell: DeclaredCell) -> list[Row]:
-    """Return the labels of a cell for each value of the settings that have no effect on it, as it stands for all."""
+    """Repeat a cell's labels for each value of the swept settings that do not affect the cell."""
     own = _label_cell(expansion, cell)
     dropped = set(expansion.experiment.varied) - cell.combination.keys()
     if not dropped or _shows_trials(expansion.experiment):
@@ -313,7 +325,7 @@ def _repeat_for_dropped_values(expansion: ExpandedTable, cell: DeclaredCell) -> 
 
 
 def _find_matrix_axis(expansion: ExpandedTable) -> str:
-    """Return what the columns of a matrix would differ in; empty if the experiment has only one dimension."""
+    """Return the axis that forms the columns of a matrix; empty if the experiment has only one dimension."""
     experiment = expansion.experiment
     if _shows_trials(experiment) or experiment.row_combinations:
         return ""
@@ -324,7 +336,7 @@ def _find_matrix_axis(expansion: ExpandedTable) -> str:
 
 
 def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Sequence[str]) -> TableLayout:
-    """Return a layout like those of Tables 16 and 22; a cell stands in each place whose values give its runs."""
+    """Arrange the cells like Tables 16 and 22. A cell is repeated wherever the settings lead to the same runs."""
     across = _find_matrix_axis(expansion)
     heading = expansion.experiment.labels.get(across, layout.columns[across])
     columns = {name: title for name, title in layout.columns.items() if name != across}
@@ -351,7 +363,7 @@ def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Se
 def _add_evaluations(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
     """Return a layout whose columns of numbers are repeated for each evaluation."""
     experiment = expansion.experiment
-    replicates = defaultdict[str, dict[str, CellReplicate]](dict)  # by evaluation, and by the cell with the first
+    replicates = defaultdict[str, dict[str, CellReplicate]](dict)  # by evaluation, then by main cell
     for replicate in expansion.replicates:
         cell = expansion.declared[replicate.cell]
         evaluation = cell.evaluation_name if cell.repeats else experiment.evaluations[0]
@@ -374,7 +386,7 @@ def _add_evaluations(layout: TableLayout, expansion: ExpandedTable) -> TableLayo
 
 
 def _title_test_metrics(layout: TableLayout, experiment: Experiment) -> dict[str, str]:
-    """Return headings that name the test split, wherever a validation score has had a say."""
+    """Return headings that name the test split, if validation scores are shown or were used for tuning."""
     metrics = [column.metric for column in layout.number_columns()]
     if not (any(".valid." in metric for metric in metrics) or _has_chosen_values(experiment)):
         return {}
@@ -387,7 +399,7 @@ def _shows_trials(experiment: Experiment) -> bool:
 
 
 def _has_chosen_values(experiment: Experiment) -> bool:
-    """Return whether each row has one combination of its own, so that nothing is left to choose."""
+    """Return whether each row has exactly one combination of values, so that nothing is left to choose."""
     counts = {len(own) for own in experiment.row_combinations.values()}
     return counts == {1} and not (experiment.grid or experiment.paired)
 
@@ -407,7 +419,7 @@ def _choose_label_columns(expansion: ExpandedTable) -> dict[str, str]:
 
 
 def _list_axes(expansion: ExpandedTable) -> tuple[str, ...]:
-    """Return the settings that vary independently of each other; of those that vary together, only the first."""
+    """Return the settings that vary independently of each other; paired settings are represented by the first."""
     experiment = expansion.experiment
     if _shows_trials(experiment):
         return experiment.varied
@@ -427,7 +439,7 @@ def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple
 
     validated = replicate.validation_metric
     if not validated and experiment.varied and experiment.test != "all":
-        problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
+        problem = f"{tested} has no validation score, which is needed to choose the best cell"
         raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
@@ -438,7 +450,7 @@ def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple
 
 
 def _can_win(expansion: ExpandedTable, replicate: CellReplicate) -> bool:
-    """Return whether a cell competes by its validation score, as listed cells and the winners of a search do not."""
+    """Return whether a cell competes by validation score. Listed cells and the winners of a search do not."""
     if expansion.snapshot_groups:
         return bool(replicate.validation_metric)
     experiment = expansion.experiment
@@ -466,7 +478,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
     return paper, "; ".join(dict.fromkeys(sources))
 
 
-# Its caption
+# Captions of custom experiments
 
 
 def _write_caption(expansion: ExpandedTable) -> str:
@@ -482,7 +494,7 @@ def _write_caption(expansion: ExpandedTable) -> str:
     if fixed := _describe_fixed_settings(expansion):
         setup.append(fixed)
     if adapted := _list_adapted_settings(expansion):
-        setup.append(f"{_join_titles(experiment, adapted)} adapted to the number of updates")
+        setup.append(f"{_join_titles(experiment, adapted)} adapted to the number of steps")
     return f"{_describe_topic(expansion)} ({', '.join(setup)})"
 
 
@@ -537,21 +549,21 @@ def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSp
 
 
 def _describe_fixed_settings(expansion: ExpandedTable) -> str:
-    """Return what an experiment sets in all its cells, as far as the rest of the caption does not tell it."""
+    """Describe the overrides that apply to all cells and that the rest of the caption does not mention."""
     experiment = expansion.experiment
     fixed = experiment.set
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
-    untold = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
+    unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
     used = expansion.cell_settings[_list_cells(expansion)[0].name]
     values = {}
-    for name, title in title_settings(experiment, untold).items():
+    for name, title in title_settings(experiment, unstated).items():
         value = used.get(name)  # None for a τ of 0, and for what this cell drops
         values[title] = value_to_label(fixed[name] if value is None else value)
     return describe_values(values)
 
 
 def _list_adapted_settings(expansion: ExpandedTable) -> list[str]:
-    """Return the settings that the profile varies together with the length of the trainings, and no column shows."""
+    """Return the settings that the profile adapts to the training length and that no column shows."""
     adapted = []
     for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
         if any(f"{setting}.".startswith(f"{name}.") for name in expansion.experiment.varied):
