@@ -1,6 +1,6 @@
 # The layout of Table 10 and the paper's numbers, by cell and metric.
 table: "10"
-caption: Datasets of evaluation and transfer
+caption: Datasets for evaluation and transfer
 metrics: [split.classes, split.original_train, split.train, split.valid, split.test]
 columns: {dataset: Dataset, measure: Accuracy measure, labels: Official labelled test split}
 bold: {best: false}
@@ -130,8 +130,8 @@ source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix D.1, Table 10
 notes:
   - We use 102 classes of Caltech-101.
   - Our number of original training examples never includes the official validation images.
-  - The paper prints no number of validation images for Places365; we hold out 50 images of each class. It prints no
-    number of training images for VOC 2012; we train on all of the 10582 images that are not held out.
+  - The paper gives no validation set size for Places365; we hold out 50 images of each class. It gives no
+    training set size for VOC 2012; we train on all of the 10582 images that are not held out.
 doubts:
   - The paper prints 101 classes for Caltech-101, but its numbers of training and validation images are 25 and 5 per
     class only if there are 102 classes.

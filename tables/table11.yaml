@@ -1,6 +1,6 @@
 # The layout of Table 11 and the paper's numbers, by cell and metric.
 table: "11"
-caption: Object detection (VOC 2007) and semantic segmentation (VOC 2012) beside more published numbers
+caption: Object detection (VOC 2007) and semantic segmentation (VOC 2012), with more published baselines
 columns: {method: Method, backbone: Larger backbone}
 groups:
   detection: {title: AP50, metrics: [detection.ap50]}

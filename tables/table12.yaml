@@ -1,6 +1,6 @@
 # The layout of Table 12 and the paper's numbers, by cell and metric.
 table: "12"
-caption: Depth estimation (NYU v2) beside more published numbers
+caption: Depth estimation (NYU v2), with more published baselines
 metrics: [depth.pct_1.25, depth.pct_1.25_2, depth.pct_1.25_3, depth.rms, depth.rel]
 columns: {method: Method, backbone: Larger backbone}
 wide: true

@@ -38,12 +38,12 @@ paper:
 beside_paper: {wide: true}
 custom_row:
   as_column: true
-  method_note: A custom recipe is not tuned again for this table's updates. The learning rate of LARS and SGD grows with the images
-    of an update; that of Adam and AdamW, and the decay rate of a target network, stay as they are.
+  method_note: A custom recipe is not retuned for this table. With LARS and SGD, the learning rate scales with the number of images
+    per optimizer step. The learning rate of Adam and AdamW and the EMA decay rate of a target network do not change.
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.2, Table 16; means of three seeds
 notes:
-  - Every update has 4096 images. The batch size in this table is the number of images that share batch statistics and
+  - Every optimizer step uses 4096 images. The batch size in this table is the number of images that share batch statistics and
     negatives.
 doubts:
   - The smallest batch size is 64 in this table, but 128 in the paper's main text and in Figure 3(a).

@@ -60,7 +60,7 @@ paper:
   simclr_crop_and_blur_only: {linear_imagenet.top1: {mean: 41.7}, linear_imagenet.top5: {mean: 66.4}}
 custom_row:
   as_column: true
-  method_note: The baseline of a custom method has its own views, and each row changes these. Removing what they lack changes
-    nothing, and the symmetric row gives every view BYOL's blur and solarization of that row.
+  method_note: Each row modifies the custom method's own augmentations. Removing a transformation that the method does not use has no
+    effect. The symmetric row gives every view the blur and solarization that BYOL has in that row.
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.3, Table 17; means of three seeds

@@ -33,6 +33,6 @@ paper:
 simclr: trained like the BYOL paper's reproduction, whereas the published number is from SimCLR's own paper
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 1(a)
 notes:
-  - The paper quotes SimCLR's numbers from SimCLR's own paper. Our encoder is that of the rows "SimCLR (repro)" in other
+  - The paper quotes SimCLR's numbers from SimCLR's own paper. We use the same encoder as "SimCLR (repro)" in other
     tables. It has BYOL's augmentations and evaluation, and the SimCLR paper's base learning rate (0.3) and weight decay
     (1e-6), because the BYOL paper states neither for this run.

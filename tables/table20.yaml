@@ -16,4 +16,4 @@ paper:
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.6, Table 20; means of three seeds
 notes:
   - Without normalization, the loss is a sum over the dimensions, as in the paper. With a small network and the paper's
-    learning rate, this training diverged, and so did one with the mean.
+    learning rate, training diverged with both the sum and the mean.

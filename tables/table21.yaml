@@ -1,6 +1,6 @@
 # The layout of Table 21 and the paper's numbers, by cell and metric.
 table: "21"
-caption: A predictor that learns faster, without a moving average (300 epochs, linear evaluation on ImageNet)
+caption: Predictor learning rate without an EMA target (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
 columns: {label: Setting, multiplier: λ}
 bold: {best: false}

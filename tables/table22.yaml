@@ -1,6 +1,6 @@
 # The layout of Table 22 and the paper's numbers, by cell and metric.
 table: "22"
-caption: Projectors and predictors that learn faster, without a moving average (300 epochs, linear evaluation on ImageNet)
+caption: Projector and predictor learning rates without an EMA target (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
 columns: {projector: Projector (μ)}
 groups:

@@ -38,6 +38,6 @@ notes:
   - The paper quotes the supervised numbers from Zhai et al. 2019. Our supervised networks start from random weights and
     see only the same few labels. They are trained like the other rows, but with weight decay, and at the paper's scale
     for 1000 epochs (1 %) or 200 epochs (10 %).
-  - The paper quotes SimCLR's numbers from SimCLR's own paper. Our encoder is that of the rows "SimCLR (repro)" in other
+  - The paper quotes SimCLR's numbers from SimCLR's own paper. We use the same encoder as "SimCLR (repro)" in other
     tables. It has BYOL's augmentations and evaluation, and the SimCLR paper's base learning rate (0.3) and weight decay
     (1e-6), because the BYOL paper states neither for this run.

@@ -1,6 +1,6 @@
 # The layout of Table 5a and the paper's numbers, by cell and metric.
 table: "5a"
-caption: What the target network should be (300 epochs, linear evaluation on ImageNet)
+caption: Choice of the target network (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
 columns: {target: Target, tau: τ}
 settings: {tau: objective.tau_base}

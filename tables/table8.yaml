@@ -30,4 +30,4 @@ simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmen
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Table 8
 notes:
   - The paper quotes the row Supervised from SimCLR's paper. Our run is the supervised ResNet-50 of Table 9, which
-    follows the BYOL paper's own recipe and has 76.4 there.
+    follows the BYOL paper's own recipe (76.4 in the paper).

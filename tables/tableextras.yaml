@@ -39,11 +39,12 @@ notes:
     state the factors. We chose 0.1 and 10.
   - The paper says that BYOL and SimCLR diverge without weight decay, and prints no number.
   - The result with group norm is from a later paper by the same authors (arXiv 2010.10241). At 1000 epochs, we use its
-    base learning rate of 0.24, weight decay of 3e-8 and decay rate of 0.999. At 300 epochs, all settings are BYOL's.
-  - "For training on labels, the paper prints only the accuracy of the network's own classifier (Table 9: 76.4 and
-    92.9). Our run records this accuracy among the metrics of its pretraining."
+    base learning rate of 0.24, weight decay of 3e-8 and EMA decay rate of 0.999. At 300 epochs, all settings are BYOL's.
+  - "For supervised training, the paper prints only the accuracy of the network's own classifier (Table 9: 76.4 and
+    92.9). Our run records this accuracy as a pretraining metric."
   - For the optimal predictor whose result in the paper is 52.5, we assume projections with BYOL's usual 256 dimensions.
-    Its formula is not stated either, so we show that of Appendix J.2, and the same for projections of length 1.
+    The paper gives no formula for this result either, so we use the formula of Appendix J.2, with and without
+    l2-normalised projections.
 doubts:
   - The result for the optimal predictor is 50.3 in Appendix J.2 (projections with 16 dimensions), but 52.5 in Section
     5, which gives no details.

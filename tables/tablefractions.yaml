@@ -23,6 +23,6 @@ paper:
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Figure 4; the numbers at 100 % are from Table 8
 notes:
-  - The paper prints no other values of these curves.
+  - The paper gives no other values for these curves.
   - The paper says only that its supervised baseline is trained from scratch. Ours has weight decay, and at the paper's
     scale 1000 epochs at 1 % (as in Table 2a), 500 at 2 %, and otherwise 200.

@@ -30,4 +30,4 @@ paper:
   byol_50x1_100: {finetune.top1: {mean: 77.7}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Figure 5; the number at 100 % is from Table 8
 notes:
-  - The paper prints no other values of these curves.
+  - The paper gives no other values for these curves.

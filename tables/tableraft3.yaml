@@ -79,8 +79,8 @@ source: Shi et al. 2020 (arXiv 2011.10944), Table 3; three seeds; its authors do
 notes:
   - Lower is better for the align and uniform losses. Alignment is measured on the predictions, and uniformity on the
     encoder's output.
-  - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
-    nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). Our results may therefore exceed the
+  - Other recipes for BYOL on CIFAR-10 with a ResNet-18 at 32 px score far above this paper's 64 to 71 (86.9 with
+    kNN in lightly, 92.58 with a linear classifier in solo-learn). Our results may therefore exceed the
     paper's.
   - The paper's row Rand-Baseline is two rows here. The first is the untrained encoder alone. The second adds an
     untrained projector and linear predictor, and passes the training batches through them with a learning rate of 0, to

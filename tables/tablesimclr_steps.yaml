@@ -2,9 +2,9 @@
 # paper (Section 5), and the BYOL paper's numbers by cell and metric.
 table: simclr_steps
 title: Changes to SimCLR
-caption: SimCLR's changes one by one (300 epochs, linear evaluation on ImageNet)
+caption: The BYOL paper's changes to SimCLR, one by one (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
-columns: {label: SimCLR, scaled: Scaled loss, hidden: Hidden, output: Output, output_norm: Batch norm after it}
+columns: {label: SimCLR, scaled: Scaled loss, hidden: Hidden, output: Output, output_norm: Output batch norm}
 settings: {hidden: "model.projector[0]", output: "model.projector[1]"}
 bold: {best: false}
 wide: true

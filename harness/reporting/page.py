@@ -19,7 +19,7 @@ from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.core.files import write_atomically
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
-from harness.reporting.notes import note_sections
+from harness.reporting.notes import describe_origin, note_sections
 from harness.reporting.page_runs import (
     SHOWN_METRICS,
     collect_curves,
@@ -58,7 +58,7 @@ _RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
 class Page:
     """Everything that the page shows.
 
-    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
+    `run_progress` maps the key of each active run to its progress, from 0 to 1.
     """
 
     profile: str
@@ -81,7 +81,7 @@ class Page:
 
 @dataclass(frozen=True)
 class RunCounts:
-    """How many runs are required, finished, failed and being executed, for one table or for all tables."""
+    """How many runs are required, finished, failed and running, for one table or for all tables."""
 
     required: int
     done: int
@@ -120,6 +120,7 @@ def render_page(page: Page) -> str:
     return template.render(
         report=page,
         outline=outline,
+        origin=describe_origin(*page.tables),
         best=_find_best_number(outline.shown[0].table) if outline.shown else None,
         is_toy=any(table.is_toy and table.layout.has_paper for table in page.tables),
         style=style,
@@ -198,7 +199,7 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
 
 
 def _list_running_runs(page: Page) -> list[tuple[str, float]]:
-    """Return the progress of each run that is being executed, with the first cell that needs it and its diagnosis."""
+    """Return the progress of each active run, with the first cell that needs it and its diagnosis."""
     running: dict[str, tuple[str, float]] = {}
     for expansion in page.expansions:
         for replicate in expansion.replicates:
@@ -217,7 +218,7 @@ def _list_running_runs(page: Page) -> list[tuple[str, float]]:
 
 @dataclass(frozen=True)
 class TableProgress:
-    """A table, and how far its numbers have come.
+    """A table and its progress.
 
     Attributes:
         expected: how many numbers of ours the finished table has.
@@ -242,7 +243,7 @@ class TableProgress:
 
     @property
     def command(self) -> str:
-        """Return the command that makes the missing numbers."""
+        """Return the command that computes the missing numbers."""
         layout = self.table.layout
         profile = self.table.profile
         if layout.name.startswith("table"):
@@ -252,10 +253,10 @@ class TableProgress:
 
 @dataclass(frozen=True)
 class PageOutline:
-    """The tables of the page, by the part in which they stand.
+    """The tables of the page, by section.
 
     Attributes:
-        shown: the unfolded tables, the most telling one first.
+        shown: the expanded tables, with the most complete table first.
         begun: the tables in which at least half of the numbers are missing.
         empty: the tables of runs that have no result.
         without_runs: the tables of settings and of the sizes of datasets.
@@ -295,7 +296,7 @@ def _outline_page(tables: Sequence[Table]) -> PageOutline:
 
 
 def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int]:
-    """Prefer the table that has come furthest; among equals Table 5b, and then the others of the BYOL paper."""
+    """Prefer the most complete table. Break ties in favour of Table 5b, then the BYOL paper's other tables."""
     name = progress.table.layout.table
     return progress.finished, progress.known / progress.expected, name == "5b", name[0].isdigit(), progress.known
 
@@ -306,7 +307,7 @@ def _find_best_number(table: Table) -> CellNumber | None:
         return None
     scores = []
     for number in table.numbers.values():
-        # an imported encoder may stay the best before its training, but an untrained one is no choice
+        # an imported encoder can win without further training, but a randomly initialised encoder cannot
         competes = not is_before_training(number.cell) or number.cell in table.imported_cells
         if competes and number.metric == table.layout.validation_metric and number.status == "complete":
             scores.append(number)
@@ -324,9 +325,9 @@ def _count_numbers(table: Table) -> TableProgress:
 
 
 def _is_final(number: CellNumber) -> bool:
-    """Return whether no seed of a number is still to come.
+    """Return whether all seeds of a number have finished.
 
-    A diverged seed has a value, the chance level, only if the metric counts guesses.
+    A diverged seed has a value, the chance level, only if the metric is an accuracy or an error rate.
     """
     if number.status != "diverged":
         return number.status in ("complete", "stopped", "unmeasured")
@@ -373,7 +374,7 @@ class HtmlCell:
 
     `column` is the heading that our number and the paper's have in common. `first` is true for the leftmost cell below
     this heading; this cell also shows the state of our number. `indent` is the number of digits by which the number
-    moves to the right, so that the decimal points of a column stand below each other.
+    moves to the right, so that the decimal points of a column line up.
     """
 
     number: CellNumber
@@ -421,5 +422,5 @@ def _list_cells(table: Table, column: Column, first: Column) -> list[HtmlCell | 
 
 
 def _count_whole_digits(text: str) -> int:
-    """Return how many characters stand before the decimal point of a printed number."""
+    """Return how many characters precede the decimal point of a printed number."""
     return 1 if text.startswith(MISSING_TEXT) else len(split_at_point(text)[0])

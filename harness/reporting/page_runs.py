@@ -34,15 +34,15 @@ PER_RUN_SETTINGS = ("seed", "subject", "candidates")
 # the metrics beside a diagnosis, with their headings and the formats of their values
 SHOWN_METRICS = {
     "loss": ("Loss", ".4g"),
-    "spread": ("Spread", ".2f"),
+    "spread": ("Output std", ".2f"),
     "effective_rank": ("Effective rank", ".1f"),
     "knn_valid": ("kNN accuracy (%)", ".1f"),
 }
-# the metrics that a plot offers, with the titles of their axes; it begins with the first one that its cells have
+# the metrics that a plot offers, with the titles of their axes; the first available metric is the default
 CURVE_TITLES = {
     "pretrain.knn_valid": "kNN accuracy (%)",
     "pretrain.loss": "Loss",
-    "pretrain.spread": "Spread of the projections",
+    "pretrain.spread": "Output std",
     "pretrain.effective_rank": "Effective rank",
 }
 MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
@@ -56,7 +56,7 @@ def collect_provenance(
 ) -> dict[str, Any]:
     """Return the runs, specs and values that the page shows when the user selects a number.
 
-    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
+    `run_progress` maps the key of each active run to its progress, from 0 to 1.
     """
     specs: dict[str, Spec] = {}
     cells: dict[str, list[dict[str, Any]]] = {}
@@ -91,7 +91,7 @@ def collect_provenance(
 
 
 def _mlflow_facts(key: str, results: Results) -> dict[str, str]:
-    """Return the id of the row in which MLflow shows a run, and its address if there is a server."""
+    """Return a run's MLflow run id, and its URL if there is a server."""
     copy = results.copies.get(key)
     if copy is None:
         return {}
@@ -125,7 +125,7 @@ def _describe_hardware(record: Record) -> str:
 
 
 def _describe_cost(record: Record) -> str:
-    """Return the hours of all workers of a run, of which one on half a GPU counts half; empty if they are unknown."""
+    """Format the total worker hours of a run, weighted by each worker's share of a GPU; empty if unknown."""
     share = record.environment.get("gpu_share", 1.0)
     if "worker_s" not in record.cost or not isinstance(share, int | float):  # a results file may hold any value
         return ""
@@ -150,12 +150,12 @@ def server_address(uri: str) -> str:
     return f"{parts.scheme}://{host}{port}{quote(parts.path, safe='/%')}"
 
 
-# Whether a pretraining is learning
+# Whether a pretraining run is learning
 
 
 @dataclass(frozen=True)
 class LearningSummary:
-    """The diagnosis of a pretraining; `changes` has the first and the last value of each metric, by its heading."""
+    """The diagnosis of a pretraining run; `changes` has the first and last value of each metric, by heading."""
 
     diagnosis: Diagnosis
     changes: dict[str, str]
@@ -163,7 +163,7 @@ class LearningSummary:
 
 
 def summarize_learning(key: str, results: Results) -> LearningSummary | None:
-    """Return how a pretraining is doing; None if it has not reported yet, has failed or no longer counts."""
+    """Diagnose a pretraining run; return None if it has logged nothing yet, has failed or is outdated."""
     state = results.state(key)
     if state not in ("running", "done", "diverged"):
         return None
@@ -193,7 +193,7 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
 def summarize_custom_pretrainings(
     tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results
 ) -> list[tuple[str, int, LearningSummary]]:
-    """Return the name of the cell, the seed and the summary of each pretraining of custom sweeps and custom rows."""
+    """Return the cell name, seed and summary of each pretraining run in custom sweeps and custom rows."""
     names = {table.layout.table: table.layout.cell_names() for table in tables}
     labels: dict[str, tuple[str, int]] = {}
     for expansion in expansions:
@@ -215,7 +215,7 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
     """Return the learning curves for the page's script. Each run, and each list of epochs, is stored once.
 
     `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
-    the name, colour and pretrainings of each cell, and `tables` the cells of each table in the order of its rows.
+    the name, colour and run keys of each cell, and `tables` the cells of each table in the order of its rows.
     """
     pretrainings: dict[str, PretrainSpec] = {}
     for expansion in expansions:
@@ -259,7 +259,7 @@ def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict
         for metric, value in report.metrics.items():
             title = CURVE_TITLES.get(metric)
             if metric.startswith(term_prefix):
-                title = f"Term of the loss: {metric.removeprefix(term_prefix)}"
+                title = f"Loss term: {metric.removeprefix(term_prefix)}"
             if title and math.isfinite(value):
                 values_by_title.setdefault(title, {})[epoch] = value
     return {title: sorted(values.items()) for title, values in values_by_title.items()}

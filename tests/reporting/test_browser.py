@@ -175,7 +175,7 @@ def test_rows_of_different_tables_are_overlaid(page: Opened) -> None:
 
 
 @pytest.mark.soak
-def test_decimal_points_stand_below_each_other(page: Opened) -> None:
+def test_decimal_points_line_up(page: Opened) -> None:
     places = page.browser.run(
         "[...document.querySelectorAll('#table5b td.paper:not(.best)')].map(td => { const range = new Range();"
         "range.setStart(td.firstChild, td.textContent.indexOf('.'));"

@@ -138,7 +138,7 @@ def test_powers_of_ten_are_typeset(page: Element) -> None:
     assert typeset_powers("1.95e-05 ± 1e-10, 2e+03, 12e45") == "1.95\u00d710⁻⁵ ± 1\u00d710⁻¹⁰, 2\u00d710³, 12e45"
 
 
-def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
+def test_the_loss_of_every_pretraining_run_is_stored(small: Page) -> None:
     """Check that the page has the loss of every pretraining, 2 / report, up to the last of its 100 reports."""
     curves = json.loads(read(small).one("script", id="data").text)["curves"]
     (expansion,) = small.expansions
@@ -398,7 +398,7 @@ def test_table_5b_leads_and_unfinished_tables_follow_the_finished_ones() -> None
     ]
 
 
-def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_custom_runs_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     points = [
         MetricPoint(0, step, {"pretrain.loss": 2 / step, "pretrain.spread": 0.5 / step, "pretrain.effective_rank": 9.0})
         for step in range(1, 11)

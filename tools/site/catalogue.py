@@ -19,12 +19,12 @@ INTRODUCTION = """\
 
 <!-- `python -m tools.site.catalogue` writes this page, and `make docs` calls it. -->
 
-Each command runs what is missing and prints the table, by default at the small [profile](profiles.md) `laptop`, which
-needs no data. Add `PROFILE=imagenet` for the paper's scale. The numbers are those of the BYOL paper; `raft` stands for
-its follow-up RAFT (Shi et al. 2020), and other names for experiments that the papers mention only in passing or plot.
-Rows of other methods are [only quoted](protocol.md#what-is-only-quoted).
+Each command trains any missing runs and prints the table. The default [profile](profiles.md), `laptop`, is small and
+needs no downloads. Add `PROFILE=imagenet` for the paper's scale. Tables are numbered as in the BYOL paper; `raft` is
+the follow-up paper RAFT (Shi et al. 2020). The other names are experiments that the papers only mention or plot.
+Rows of other methods are [only quoted](protocol.md#results-quoted-from-the-paper).
 
-The [data](data.md#public-datasets), seeds and hours are those at the paper's scale. **The hours are predictions**, by
+The [data](data.md#public-datasets), seeds and hours are for the paper's scale. **The hours are predictions** from
 `harness plan NAME --profile imagenet --gpu h100`. Tables share many runs, so all of them together take only
 {total} H100-hours, and less with `SEEDS=1`.
 
@@ -34,12 +34,12 @@ The [data](data.md#public-datasets), seeds and hours are those at the paper's sc
 | --- | --- | --- | --- | --- |"""
 
 FIGURES_HEAD = """
-`make table6` (the augmentations) and `make table10` (the sizes of the datasets) train nothing. `make tables` makes
-everything, and `TABLES="5a 5b"` chooses.
+`make table6` (the augmentations) and `make table10` (the sizes of the datasets) train nothing. `make tables` builds
+everything, and `TABLES="5a 5b"` selects a subset.
 
 ## Figures
 
-| command | shows | with runs of the tables |
+| command | shows | uses the runs of tables |
 | --- | --- | --- |"""
 
 

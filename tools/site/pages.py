@@ -1,8 +1,8 @@
 """Copy the documentation for Sphinx, together with every file of the checkout to which it links.
 
 The pages are written for GitHub, where a relative link can lead to any file or folder. Sphinx knows only the files in
-one folder. So each linked file gets a place there, a source file as a page with its highlighted text, and the link is
-changed to this place. Sphinx then checks the anchors.
+one folder. So each linked file is copied there (a source file becomes a page of highlighted code), and the link is
+updated. Sphinx then checks the anchors.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LISTED_AT_ROOT = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 
 
 class SiteSources:
-    """The folder that Sphinx reads: docs/ is its top level, and other files of the checkout lie in `project/`.
+    """The folder that Sphinx reads: docs/ is its top level, and other files of the checkout go in `project/`.
 
     Attributes:
         problems: a message, with file and line, for each link that cannot work.

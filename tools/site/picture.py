@@ -17,7 +17,7 @@ BLUE, ORANGE, RED = "#0072B2", "#E69F00", "#B2182B"
 
 
 def draw_picture() -> Figure:
-    """Draw the spread of each row during its training, beside our accuracies and the paper's."""
+    """Draw each row's output standard deviation during training, beside our accuracies and the paper's."""
     table = yaml.safe_load((project_root() / "tables" / "table5b.yaml").read_text(encoding="utf-8"))
     study = Study("table5b", profile="cpu-evening", source=project_root() / "docs/results/cpu-evening.json.gz")
     results = study.results().query("metric == @TOP1 and state == 'done'")
@@ -50,7 +50,7 @@ def draw_spreads(axes: Axes, curves: pd.DataFrame, colours: pd.Series[Any]) -> N
     spreads = curves.query("metric == 'pretrain.spread'").pivot_table(index="epoch", columns="cell", values="value")
     for cell, colour in colours.items():
         axes.plot(spreads.index, spreads[cell], color=colour, linewidth=1.6)
-    axes.set(xlabel="epoch", ylabel="spread of the projections", xlim=(0, 10), ylim=(-0.03, 1.12))
+    axes.set(xlabel="epoch", ylabel="output std (normalised)", xlim=(0, 10), ylim=(-0.03, 1.12))
     axes.set_title("Do different images get\ndifferent projections?", size=10)
     axes.text(9.9, 1.03, "with negatives", color=ORANGE, ha="right", fontweight="bold")
     axes.text(9.9, 0.6, "BYOL", color=BLUE, ha="right", fontweight="bold")
@@ -62,7 +62,7 @@ def draw_accuracies(axes: Axes, rows: pd.DataFrame, column: str, title: str) -> 
     axes.bar_label(bars, fmt="%.1f", padding=3, size=9)
     axes.invert_yaxis()
     axes.tick_params(axis="y", length=0)
-    axes.set(xlabel="top-1 of a linear probe (%)", xlim=(0, 88))
+    axes.set(xlabel="linear probe top-1 (%)", xlim=(0, 88))
     axes.set_title(title, size=10)
 
 

@@ -48,4 +48,4 @@ if __name__ == "__main__":
     if all(map(shutil.which, PROGRAMS)):
         typeset_table(source).save(source.with_suffix(".png"))
     else:
-        print(f"docs/results/table5b.png stays as it is: it needs {', '.join(PROGRAMS)}")
+        print(f"docs/results/table5b.png was not updated: typesetting needs {', '.join(PROGRAMS)}")

@@ -1,1 +1,1 @@
-"""Draw the figures of the papers (papers.py), and those of sweeps and searches (sweeps.py)."""
+"""Draw the papers' figures (papers.py) and the figures of sweeps and searches (sweeps.py)."""

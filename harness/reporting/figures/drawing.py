@@ -28,7 +28,7 @@ from harness.reporting.latex import (
 )
 
 MAX_MAGNIFICATION = 1.15  # where a line has room for it, text that is drawn in 7 pt is printed in 8 pt
-# It begins with `default`, so that a user's matplotlibrc changes nothing.
+# The style starts from `default`, so that the user's matplotlibrc has no effect.
 STYLE: list[Any] = [
     "default",
     {
@@ -69,11 +69,11 @@ IMAGE_FORMATS = tuple(IMAGE_METADATA)
 
 @dataclass(frozen=True, kw_only=True)
 class Drawing:
-    """A picture with the texts that a document sets below it.
+    """A matplotlib figure with its caption and notes.
 
     Attributes:
-        figure: the id of the figure, or the name of its sweep; LaTeX's label is `fig:` and this.
-        name: the name of the files without their endings.
+        figure: the id of the figure, or the name of its sweep; the LaTeX label is `fig:<figure>`.
+        name: the file name without an extension.
         source: where the published numbers are from; empty if none is drawn.
         raw_latex: the parts of the caption that are not escaped, as in `TableLayout`.
         csv: the values that are drawn; empty if a table of the same name has them.
@@ -91,7 +91,7 @@ class Drawing:
 
     @property
     def float_suffix(self) -> str:
-        """Return the ending of the float's file, which must not be that of a table of the same name."""
+        """Return the extension of the LaTeX float, chosen so that it does not overwrite a table of the same name."""
         return "tex" if self.csv else "figure.tex"
 
 
@@ -112,7 +112,7 @@ def make_figure(width_in: float, height_in: float) -> Figure:
 
 
 def fit_label(label: object) -> str:
-    """Return a user's label as matplotlib can draw it: without citations, and with the formulas that it knows."""
+    """Prepare a label for matplotlib: remove citations, and escape formulas that mathtext cannot parse."""
     text = re.sub(r"[~ ]?\\cite\w*\{.*?\}", "", str(label))
     try:
         MathTextParser("path").parse(text.replace("\n", " "))
@@ -122,7 +122,7 @@ def fit_label(label: object) -> str:
 
 
 def add_legend(figure: Figure, lines: Sequence[Line2D]) -> None:
-    """Put a legend below the panels, in as few rows as fit, and make the figure higher by as much."""
+    """Put a legend below the panels, in as few rows as fit, and increase the figure's height to hold it."""
     labels = [fit_label(line.get_label()) for line in lines]
     for columns in range(len(lines), 0, -1):
         legend = figure.legend(lines, labels, loc="outside lower center", ncols=columns)
@@ -135,7 +135,7 @@ def add_legend(figure: Figure, lines: Sequence[Line2D]) -> None:
 
 @matplotlib.style.context(STYLE)
 def render_drawing(drawing: Drawing, formats: Sequence[str] = IMAGE_FORMATS) -> dict[str, bytes]:
-    """Return the pictures, the float and the values of a figure, by the endings of their files."""
+    """Return the contents of a figure's images, LaTeX float and CSV file, by file extension."""
     _freeze_layout(drawing.picture)
     contents = {}
     with matplotlib.rc_context({"svg.hashsalt": drawing.name}):  # or else the ids in the SVG file are random
@@ -160,7 +160,7 @@ def _freeze_layout(figure: Figure) -> None:
 
 
 def render_float(drawing: Drawing) -> str:
-    """Return the float for the PDF file beside it, with caption, label and notes; a wide one takes both columns."""
+    """Return the LaTeX float that includes the figure's PDF file. A wide figure spans both columns."""
     width_in = drawing.picture.get_figwidth()
     kind = "figure*" if width_in > COLUMN_WIDTH_IN else "figure"
     widest = f"{MAX_MAGNIFICATION * width_in:.2f}in"
@@ -195,7 +195,7 @@ def write_drawing(drawing: Drawing, folder: Path) -> FigureFile:
 
 
 def delete_drawing(name: str, folder: Path, *, has_table: bool = False) -> None:
-    """Delete the files of a figure, so that it does not outlive its results; a table of the same name keeps its own."""
+    """Delete the files of a figure that no longer has results, but keep the files of a table of the same name."""
     texts = ("figure.tex",) if has_table else ("tex", "csv")
     for suffix in (*IMAGE_FORMATS, *texts):
         (folder / f"{name}.{suffix}").unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Draw a figure of the papers, and add what all of them have: letters, legend, caption, notes and CSV file."""
+"""Draw one of the papers' figures, and add panel letters, legend, caption, notes and CSV file."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.text import join_words
+from harness.core.text import join_words, pluralize
 from harness.reporting.colours import GREY
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
 from harness.reporting.frame import MARK_COLUMNS
-from harness.reporting.notes import UNMEASURED
+from harness.reporting.replacements import describe_scale
 from harness.reporting.table import Table
 from harness.tracking.results import Results
 
-MAX_NAMES = 4  # of cells in a note
+MAX_NAMES = 4  # the most cells that a note names
 
 
 @matplotlib.style.context(STYLE)
 def draw_paper_figure(
     figure: PaperFigure, tables: Mapping[str, Table], expansions: Iterable[ExpandedTable], results: Results
 ) -> Drawing | None:
-    """Return a figure of the papers with the results that there are; None if we have none for it."""
+    """Draw one of the papers' figures from the available results; return None if there are none."""
     picture = make_figure(*figure.size)
     plot = Plotter(dict(zip(figure.cells, figure.table_ids(), strict=True)), tables, expansions, results)
     figure.draw(picture, plot)
@@ -39,7 +39,7 @@ def draw_paper_figure(
     if "ours" not in set(drawn["of"]):
         return None
     add_legend(picture, _list_legend_entries(plot.styles, drawn))
-    is_expected = (points["of"] == "ours") & (points["status"] != "quoted")  # its status says why one is missing
+    is_expected = (points["of"] == "ours") & (points["status"] != "quoted")  # the status explains a missing point
     points = points[is_expected | points["y"].notna()]
     return Drawing(
         figure=figure.figure,
@@ -53,7 +53,7 @@ def draw_paper_figure(
 
 
 def _join_panels(picture: Figure, plotted: Mapping[Axes, list[pd.DataFrame]]) -> pd.DataFrame:
-    """Give the panels their letters, say which are empty, and return the points of all."""
+    """Label the panels with letters, mark empty panels, and return the points of all panels."""
     panels = []
     for letter, axes in zip(ascii_lowercase, picture.axes, strict=False):
         if len(picture.axes) > 1:
@@ -61,7 +61,7 @@ def _join_panels(picture: Figure, plotted: Mapping[Axes, list[pd.DataFrame]]) ->
         points = pd.concat(plotted[axes])
         points.insert(0, "panel", axes.get_title("left"))
         if points["y"].isna().all():
-            axes.text(0.5, 0.5, "no numbers yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
+            axes.text(0.5, 0.5, "no results yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
             axes.set_xticks([])
         panels.append(points)
     return pd.concat(panels, ignore_index=True).astype(dict.fromkeys(MARK_COLUMNS, float))
@@ -83,30 +83,38 @@ def _list_legend_entries(styles: Mapping[str, dict[str, Any]], drawn: pd.DataFra
 
 
 def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> str:
-    """Return the figure's caption, then what was run, and what whiskers and bands mean."""
+    """Return the figure's caption, then what was run, and what error bars and bands mean."""
     caption = figure.caption
     first = next(iter(figure.cells))
     if added := plot.list_custom_rows(first):
         caption += f", with {join_words(added)}"
     tables = plot.tables.values()
     facts = list(dict.fromkeys(table.scale_note for table in tables if table.scale_note))
-    if any(table.is_toy for table in tables):
-        facts.append("stand-in data, not comparable with the published numbers")
+    if len(facts) > 1:  # describe the runs of several tables together
+        runs = [
+            run for table, cells in figure.cells.items() for run in plot.expansions[table].with_cells(cells).replicates
+        ]
+        facts = [scale] if (scale := describe_scale(runs)) else facts
     if any(table.in_float16 for table in tables):
-        facts.append("in float16")
-    seeds = max(len(keys.split()) for keys in ours["run_keys"])
-    facts.append(f"mean of {seeds} seeds" if seeds > 1 else "one seed")
+        facts.append("float16")
+    seeds = [len(keys.split()) for keys in ours["run_keys"][ours["form"] != "beyond"]] or [1]
+    count = pluralize(max(seeds), "seed") if min(seeds) == max(seeds) else f"{min(seeds)} to {max(seeds)} seeds"
+    facts.append(f"mean of {count}" if max(seeds) > 1 else count)
+    if any(table.is_toy for table in tables):
+        caption += f". Our results use a toy setup ({', '.join(facts)}) and are not comparable with the paper's."
+    else:
+        caption += f". Our setup: {', '.join(facts)}."
     forms = set(ours["form"][ours["low"] < ours["high"]])
     if "points" in forms:
         is_std = plot.expansions[first].experiment.plus_minus == "std"
-        facts.append("whiskers ± standard deviation" if is_std else "whiskers ± half the range")
+        caption += f" Error bars show ± {'one standard deviation' if is_std else 'half the range'}."
     if "curve" in forms:
-        facts.append("bands from the lowest to the highest seed")
-    return f"{caption}. Ours: {'; '.join(facts)}."
+        caption += " Bands show the range over seeds."
+    return caption
 
 
 def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
-    """Return a note for each reason not to take a cell at face value, and the tables that say what was replaced."""
+    """Return notes on collapsed, missing or shared results, and on where the changed settings are listed."""
     is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported", "unmeasured"])
     is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
@@ -114,8 +122,9 @@ def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
         "Diverged in at least one seed": ours["diverged"] > 0,
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),
-        UNMEASURED: ours["status"] == "unmeasured",
-        "The same run as another point": is_shared & ours["y"].notna(),
+        "Uniformity is not shown for runs of version 0.4, which measured it differently": ours["status"]
+        == "unmeasured",
+        "Points that share a run with another point": is_shared & ours["y"].notna(),
     }
     names = {table: tables[table].layout.cell_names() for table in ours["table"].unique()}
     notes = []

@@ -26,7 +26,7 @@ BYOL_PAPER = "Grill et al. 2020 (arXiv 2006.07733v3)"
 RAFT_PAPER = "Shi et al. 2020 (arXiv 2011.10944)"
 TOP1 = "linear_imagenet.top1"
 TIMES = "\N{MULTIPLICATION SIGN}"
-# for series that are no methods
+# for series that are not methods
 BLUE = choose_colour("BYOL")
 YELLOW = EXAMPLE_COLOURS["Barlow Twins"]
 PINK = EXAMPLE_COLOURS["DINO"]
@@ -42,7 +42,7 @@ class PaperFigure:
         cells: the cells that it shows, by the id of their table.
         size: the width and height of its panels together, in inches.
         takes_rows: whether it has a line for each method or encoder that a user adds to its only table.
-        experiments: for each of its tables, the id of the experiment that is drawn; `--set` makes it another one.
+        experiments: for each of its tables, the id of the experiment that is drawn; `--set` changes this id.
 
     """
 
@@ -68,7 +68,7 @@ def set_log_axis(axes: Axes, title: str, labels: Mapping[int, str]) -> None:
     axes.minorticks_off()
 
 
-# Figures 1 and 6. The millions of parameters are those of Tables 1b and 9.
+# Figures 1 and 6. The parameter counts, in millions, are from Tables 1b and 9.
 PARAMETERS = {
     "50x1": 24,
     "101x1": 43,
@@ -118,7 +118,7 @@ def draw_state_of_the_art(figure: Figure, plot: Plotter) -> None:
 
 
 def draw_network_sizes(figure: Figure, plot: Plotter) -> None:
-    """Give the networks equal distances, because some have almost the same size, and their names would overlap."""
+    """Space the networks evenly, because some have almost the same size, and their names would overlap."""
     axes = figure.subplots()
     axes.set(xlabel="ResNet: depth, width, millions of parameters", ylabel="Top-1 (%)", xmargin=0.03)
     names = [f"{network}{TIMES}\n{millions}".replace("x", "\n") for network, millions in PARAMETERS.items()]
@@ -224,11 +224,11 @@ VARIANTS = {
 def draw_collapse(figure: Figure, plot: Plotter) -> None:
     losses, spreads = figure.subplots(2, 2)
     for axes in spreads:
-        axes.update_datalim([(0, 0), (0, 1)])  # from a collapse to an even spread
-    panels = ((losses, "loss", "Loss"), (spreads, "spread", "Spread of the projections"))
+        axes.update_datalim([(0, 0), (0, 1)])  # 0 is collapsed, 1 is healthy
+    panels = ((losses, "loss", "Loss"), (spreads, "spread", "Output std"))
     for (left, right), metric, title in panels:
-        left.set(title=f"{metric.capitalize()} without negatives", ylabel=title)
-        right.set(title=f"{metric.capitalize()} with negatives", ylabel=title)
+        left.set(title=f"{title} without negatives", ylabel=title)
+        right.set(title=f"{title} with negatives", ylabel=title)
         for label, (colour, without_negatives, with_negatives) in VARIANTS.items():
             plot.curve(left, label, "5b", without_negatives, f"pretrain.{metric}", colour)
             plot.curve(right, label, "5b", with_negatives, f"pretrain.{metric}", colour)
@@ -277,7 +277,7 @@ def draw_predictors(figure: Figure, plot: Plotter) -> None:
 
 def draw_cross_model_weights(figure: Figure, plot: Plotter) -> None:
     for beta, colour in BETA_COLOURS.items():
-        plot.choose_style(f"β = {beta}", colour)  # the legend has this order, and not that of the panels
+        plot.choose_style(f"β = {beta}", colour)  # fixes the order of the legend
     columns = figure.subplots(2, 3).T
     for (alignment, uniformity), (model, cells) in zip(columns, BETA_CELLS.items(), strict=True):
         alignment.set(title=model, ylabel="Align loss", yscale="log")
@@ -325,26 +325,26 @@ _FIGURES = (
     ),
     PaperFigure(
         figure="4",
-        caption="Fine-tuning a ResNet-50 on a part of ImageNet's labels",
+        caption="Fine-tuning a ResNet-50 on a fraction of ImageNet's labels",
         source=f"{BYOL_PAPER}, Appendix C.1, Figure 4; the points at 100 % are from Table 8",
         draw=draw_label_fractions,
         cells={"fractions": name_cells(FINE_TUNED_METHODS.values(), PERCENTS)},
         size=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN),
-        notes=("The paper prints no values of these curves, except those of BYOL and SimCLR at 100 %.",),
+        notes=("The paper gives no values for these curves, except for BYOL and SimCLR at 100 %.",),
         takes_rows=True,
     ),
     PaperFigure(
         figure="5",
-        caption="Fine-tuning ResNets pretrained with BYOL on a part of ImageNet's labels",
+        caption="Fine-tuning ResNets pretrained with BYOL on a fraction of ImageNet's labels",
         source=f"{BYOL_PAPER}, Appendix C.1, Figure 5; the point at 100 % is from Table 8",
         draw=draw_label_fractions_by_network,
         cells={"fractions_encoders": name_cells(["byol"], PARAMETERS, PERCENTS[1:])},
         size=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN),
-        notes=("The paper prints no values of these curves, except that of ResNet-50 at 100 %.",),
+        notes=("The paper gives no values for these curves, except for ResNet-50 at 100 %.",),
     ),
     PaperFigure(
         figure="6",
-        caption="BYOL under linear evaluation and supervised training, by size of the network",
+        caption="BYOL under linear evaluation and supervised training, by network size",
         source=f"{BYOL_PAPER}, Figure 6; its points are from Table 9",
         draw=draw_network_sizes,
         cells={"9": [*name_cells(["byol", "supervised"], PARAMETERS), *name_cells(["supervised_simclr"], WIDTHS)]},
@@ -357,13 +357,13 @@ _FIGURES = (
         cells={"20": list(NORMALIZATIONS)},
         size=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN),
         notes=(
-            "The paper prints no values of its curves. According to its text, the norm of the projection without "
-            "normalization settles near 3e6 after 100 of 300 epochs; that is drawn at the same fraction of ours.",
+            "The paper gives no values for its curves. According to its text, the norm of the projection without "
+            "normalization settles near 3e6 after 100 of 300 epochs; we plot this at the same fraction of our run.",
         ),
     ),
     PaperFigure(
         figure="collapse",
-        caption="Training of the variants between BYOL and SimCLR",
+        caption="Training curves of the variants between BYOL and SimCLR",
         source="",
         draw=draw_collapse,
         cells={
@@ -373,7 +373,7 @@ _FIGURES = (
             ]
         },
         size=(PAGE_WIDTH_IN, 2 * PANEL_HEIGHT_IN),
-        notes=("BYOL has a predictor and a target network, and no negatives. SimCLR has neither, but negatives.",),
+        notes=("BYOL has a predictor and a target network, and no negatives. SimCLR has only negatives.",),
     ),
     PaperFigure(
         figure="raft3",
@@ -386,20 +386,20 @@ _FIGURES = (
             "Representations are centred, projected on their first two principal components, and scaled to length 1. "
             "The width of a ring grows with the square root of the number of images in a sector. Centring hides how "
             "far apart the representations are, so an even ring does not rule out a collapse.",
-            "Each ring shows the first seed, and about 1024 augmented images of the last updates; the paper shows the "
-            "training set, and also marks the two views of one image. It prints no values.",
+            "Each ring shows the first seed, and about 1024 augmented images from the last steps; the paper shows the "
+            "training set, and also marks the two views of one image. The paper gives no values.",
         ),
     ),
     PaperFigure(
         figure="raft4",
-        caption="Training of BYOL with four predictors on CIFAR-10",
+        caption="Training curves of BYOL with four predictors on CIFAR-10",
         source=f"{RAFT_PAPER}, Appendix F.2, Figure 4; the end points are from Table 1",
         draw=draw_predictors,
         cells={"raft1": list(PREDICTORS)},
         size=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN),
         notes=(
-            "The paper prints no values of its curves, and final values for only three of the four predictors.",
-            "Our curves show the kNN accuracy on validation images, and the points at the end linear evaluations.",
+            "The paper gives no values for its curves, and final values for only three of the four predictors.",
+            "Our curves show the kNN accuracy on validation images; the end points show linear evaluation.",
         ),
     ),
     PaperFigure(
@@ -415,7 +415,7 @@ _FIGURES = (
             ]
         },
         size=(PAGE_WIDTH_IN, 2 * PANEL_HEIGHT_IN),
-        notes=("The paper prints no values of its curves. The points at the end are means over the last ten epochs.",),
+        notes=("The paper gives no values for its curves. The points at the end are means over the last ten epochs.",),
     ),
 )
 FIGURES = {one.figure: one for one in _FIGURES}

@@ -1,4 +1,4 @@
-"""Plot the numbers of tables and the curves of trainings for a figure of the papers, and list what was plotted.
+"""Plot table results and training curves for the papers' figures, and record the plotted values.
 
 Our lines are solid and have filled markers. The paper's are dashed and have hollow ones.
 """
@@ -29,14 +29,14 @@ POINT_COLUMNS = [
 ]
 MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
 PAPER_STYLE: dict[str, Any] = {"linestyle": (0, (3, 1.5)), "markersize": 6, "markerfacecolor": "white", "zorder": 1.9}
-EVEN_RING_WIDTH = 0.2  # of a ring whose sectors all have equally many images; its middle has the radius 1
+EVEN_RING_WIDTH = 0.2  # the width if all sectors have equally many images; the ring's centre line has radius 1
 RING_DISTANCE = 3.6
 
 
 class Plotter:
-    """Plots cells, which are named by the ids of the papers' tables, and keeps the points of each panel.
+    """Plots cells of the papers' tables, and records the points of each panel.
 
-    `ids` has for each of these tables the id of the experiment that is plotted.
+    `ids` maps the id of each table to the id of the experiment that is plotted.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Plotter:
         return self.styles.setdefault(label, {"color": colour or choose_colour(label), "marker": marker})
 
     def list_custom_rows(self, table: str) -> dict[str, str]:
-        """Return for the label of each added method or encoder what its cells have in the place of `byol`."""
+        """Map the label of each custom method or encoder to the prefix that replaces `byol` in its cell ids."""
         labels = self.tables[table].layout.custom_rows
         return {labels[name]: CUSTOM_PREFIX + cell.row for name, cell in self.expansions[table].custom_cells.items()}
 
@@ -76,7 +76,7 @@ class Plotter:
     ) -> None:
         """Plot a line through the paper's numbers and one through ours; a missing point interrupts it.
 
-        `cells` has the cell at each x, and `table` names the table of all or of each. `minus` is the cell whose result
+        `cells` maps x to a cell. `table` is one table id, or one id per cell. `minus` is the baseline cell whose result
         is subtracted.
         """
         style = self.choose_style(label, colour)
@@ -98,7 +98,7 @@ class Plotter:
     def curve(
         self, axes: Axes, label: str, table: str, cell: str, metric: str, colour: str = "", *, end: str = ""
     ) -> None:
-        """Plot the mean of the seeds by epoch, in a band for their range, and the table's metric `end` after it."""
+        """Plot the mean and range of the seeds by epoch, and the table's metric `end` as a final point."""
         style = self.choose_style(label, colour)
         axes.set_xlabel("Training epochs")
         axes.update_datalim([(0, 1)], updatey=False)
@@ -134,7 +134,7 @@ class Plotter:
         _plot_points(axes, points, self.choose_style(label))
 
     def rings(self, axes: Axes, table: str, cell: str, colour: str) -> None:
-        """Plot a ring for each moment at which a pretraining has counted the directions of its representations.
+        """Plot a ring for each histogram of representation directions that a pretraining run recorded.
 
         Only the first seed is shown, because the principal components of different seeds have nothing in common.
         """
@@ -193,7 +193,7 @@ class Plotter:
         return point
 
     def _read_curves(self, table: str, cell: str, metric: str) -> pd.DataFrame:
-        """Return the finite values of a metric, with a row for each epoch and a column for each pretraining."""
+        """Return the finite values of a metric, with a row for each epoch and a column for each run."""
         expansion = self.expansions[table].with_cells([cell])
         if (table, cell) not in self._curves:
             self._curves[table, cell] = tabulate_curves(expansion, self._results)
@@ -204,7 +204,7 @@ class Plotter:
         return finite.pivot(index="epoch", columns="seed", values="value").rename(columns=keys)
 
     def _read_directions(self, table: str, cell: str) -> dict[str, Sequence[int]]:
-        """Return the images in each sector by epoch, if the pretraining of the first seed is done and not outdated."""
+        """Return the images in each sector by epoch, if the first seed's pretraining run is done and not outdated."""
         first = self.expansions[table].with_cells([cell]).replicates[0]
         record = self._results.record(first.encoder_key)
         spec = first.pretraining
@@ -215,7 +215,7 @@ class Plotter:
         return {f"{round(moment.update * epochs_per_update, 1):g}": moment.counts for moment in counted}
 
     def _describe_training(self, table: str, cell: str, metric: str, has_values: bool) -> dict[str, Any]:
-        """Return the origin of a curve: its pretrainings, how far they are, and the marks that concern them."""
+        """Return the run keys, status and marks of the pretraining runs behind a curve."""
         keys = self.expansions[table].with_cells([cell]).encoders()
         finished = self._results.finished(keys)
         if len(finished) == len(keys):

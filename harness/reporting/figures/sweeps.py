@@ -34,7 +34,7 @@ MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each
 
 @matplotlib.style.context(STYLE)
 def draw_sweep_figure(table: Table) -> Drawing | None:
-    """Return the figure of a user's experiment; None without results, or if its only result stands alone."""
+    """Draw the figure of a custom experiment; return None if there are no results to compare."""
     layout = table.layout
     if layout.has_paper or layout.cell_metrics:  # the papers have their own figures; other metrics share no axis
         return None
@@ -57,7 +57,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
         picture = draw_lines(layout, varied, baselines)
     else:
         picture = draw_main_effects(layout, varied, baselines)
-        notes.append("Small points are cells, large ones their means over the other settings.")
+        notes.append("Small points are single configurations; large points are means over the other settings.")
     signs = "".join(scored["signs"])
     notes += [f"{sign} {mark} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
     return Drawing(
@@ -91,7 +91,7 @@ def tabulate_cells(table: Table) -> pd.DataFrame:
             "status": number.status,
         }
         rows.append(labels | facts)
-    # As objects, settings keep the values that were typed; pandas would turn 4 beside None into 4.0 beside NaN.
+    # dtype=object preserves the values of settings; pandas would turn 4 beside None into 4.0 beside NaN.
     return pd.DataFrame(rows, dtype=object).astype({"y": float, "plus_minus": float, "is_baseline": bool})
 
 
@@ -158,7 +158,7 @@ def draw_main_effects(layout: TableLayout, cells: pd.DataFrame, baselines: pd.Da
 
 
 def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
-    """Draw the score of each trial against each setting, and with several settings first the best score so far."""
+    """Plot each trial's score against each setting. With several settings, add a panel with the best score so far."""
     columns = [axis for axis in layout.axes if cells[axis].notna().any()]
     if len(columns) > 1:
         columns.insert(0, TRIAL_COLUMN)
@@ -178,7 +178,7 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
                 best_so_far = own["y"].cummax() if higher_is_better else own["y"].cummin()
                 axes.step(own["x"], best_so_far.ffill(), where="post", color=colour, linewidth=0.8)
                 axes.xaxis.set_major_locator(MaxNLocator(nbins=5, integer=True))
-            # A stopped trial has no score, so it stands at the edge with the worst scores.
+            # A stopped trial has no score, so it is drawn at the edge with the worst scores.
             stopped = own["x"][own["status"] == "stopped"]
             if len(stopped):
                 on_axis = axes.get_xaxis_transform()
@@ -234,8 +234,8 @@ def _plot_baselines(axes: Axes, baselines: pd.DataFrame) -> list[Line2D]:
 def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> list[float]:
     """Scale and label the x axis for the values of a setting, and return the place of each value.
 
-    Texts have equal distances, and so have a few numbers that would crowd. Values that span orders of magnitude, or
-    whose distances from 1 do, are spread out.
+    Strings are evenly spaced, and so are a few numbers whose labels would overlap. Values that span orders of
+    magnitude get a log scale, and values that approach 1 get a logit scale.
     """
     axes.set_xlabel(fit_label((layout.axes | layout.columns)[str(values.name)]))
     distinct = _sort_values(values)
@@ -256,7 +256,7 @@ def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> lis
         return _space_evenly(axes, values)
     axes.xaxis.set_major_formatter("{x:g}")
     axes.xaxis.set_minor_locator(NullLocator())
-    axes.update_datalim([(low, 1), (high, 1)], updatey=False)  # also cells without a score have their place
+    axes.update_datalim([(low, 1), (high, 1)], updatey=False)  # leave room for cells without a score
     return [float(value) for value in values]
 
 

@@ -1,1 +1,1 @@
-"""Decide the caption, rows and columns of a table: from its file in tables/, or from an experiment."""
+"""Table layouts (caption, rows and columns), read from tables/ or derived from an experiment."""

@@ -38,7 +38,7 @@ def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
     layout = read_table_layout(base.table, papers_cells)
     placed = {*papers_cells, *expansion.custom_cells, UNTRAINED_CELL}
     added = [cell for cell in expansion.cells if cell not in placed]
-    if added and layout.groups:  # nothing says in which group of columns such a cell stands
+    if added and layout.groups:  # an added cell belongs to no column group
         return None
 
     layout = replace(layout, rows=_label_rows(layout, expansion, added))
@@ -47,14 +47,14 @@ def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
     if expansion.custom_cells:
         layout = _add_custom_rows(layout, expansion)
     if changes := describe_changes(experiment):
-        note = f"Changed from the paper's table: {changes}. The paper's numbers are those without this change."
+        note = f"Changed from the paper's table: {changes}. The paper's numbers do not include this change."
         caption = f"{layout.caption.removesuffix('.')}, changed to {changes}"
         layout = replace(layout, title=f"{layout.title}, changed", caption=caption, notes=(note, *layout.notes))
     return layout
 
 
 def add_paper_names(expansion: ExpandedTable) -> ExpandedTable:
-    """Return an experiment that knows the names of those of its cells that a paper's table has."""
+    """Attach the cell names of the paper's table that the experiment is based on."""
     table = expansion.experiment.table
     if not table:
         return expansion
@@ -63,7 +63,7 @@ def add_paper_names(expansion: ExpandedTable) -> ExpandedTable:
 
 
 def describe_changes(experiment: Experiment) -> str:
-    """Return what an experiment sets in all its cells, such as `epochs 100`."""
+    """Describe the overrides that apply to all cells, such as `epochs 100`."""
     values: dict[str, object] = {}
     if experiment.data:
         values["dataset"] = experiment.data
@@ -89,7 +89,7 @@ def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[s
 
 
 def _add_evidence_of_collapse(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
-    """Return a layout with a column for the spread of the projections, and a row for the untrained encoder."""
+    """Return a layout with a column for the output standard deviation, and a row for the untrained encoder."""
     untrained: Row = {"cell": UNTRAINED_CELL, layout.first_column: expansion.name_all_cells()[UNTRAINED_CELL]}
     return replace(
         layout,
@@ -107,12 +107,12 @@ class _CustomRow:
     """A method or an encoder that a user adds to a table.
 
     Attributes:
-        name: its part in the ids of its cells.
+        name: the name that appears in the row's cell ids.
         method: None for an encoder or a recipe.
-        recipe: the settings in which the training differs from BYOL's, without networks that it lacks.
-        cells: for each cell of BYOL, the one that repeats it.
-        replicate: the runs of the first seed of its first cell.
-        overruled: the settings of that recipe that this cell replaces.
+        recipe: the training settings that differ from BYOL's, except for networks that the method does not have.
+        cells: maps each BYOL cell to the custom cell that repeats it.
+        replicate: the runs for the first seed of the row's first cell.
+        overruled: the recipe's settings that the first cell overrides.
 
     """
 
@@ -132,7 +132,7 @@ class _CustomRow:
 def _add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
     """Return the paper's layout with the experiment's methods and encoders.
 
-    A custom row ends the group of rows in which BYOL's stands, and a custom group of columns follows the paper's.
+    A custom row goes at the end of BYOL's block of rows. A custom column group follows the paper's groups.
     """
     customs = _list_custom_rows(layout, expansion)
     rows = list(layout.rows)
@@ -185,7 +185,7 @@ def _list_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> list[_Cu
 
 
 def _label_custom_row(cell: CustomCell, is_ambiguous: bool) -> str:
-    """Return the label of a custom row; one that another row has too gets a remark, and so no citation.
+    """Return the label of a custom row. A duplicate label gets a suffix, so that it does not inherit a citation.
 
     A method that brings its own encoder gets the name of this encoder, because the paper's captions name a ResNet.
     """
@@ -229,7 +229,7 @@ def _repeat_byols_rows(layout: TableLayout, custom: _CustomRow) -> Iterator[Row]
 
 
 def _find_end_of_group(layout: TableLayout, rows: Sequence[Row], new_row: Row) -> int:
-    """Return the place after the last row that has the merged labels of a new one; the end if there is none."""
+    """Return the index after the last row with the same merged labels as `new_row`, or else the end of the table."""
     columns = [column for column in layout.merged if column != layout.custom_row.name_in]
     end = len(rows)
     for place, row in enumerate(rows):
@@ -246,8 +246,8 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
             yield from map(escape_controls, _describe_training(custom))
         if custom.replicate.encoder.is_imported:
             yield (
-                f"{custom.label} is evaluated like BYOL's encoder, but may differ from it in size and in the data of "
-                "its pretraining; the paper has no numbers for it."
+                f"{custom.label} is evaluated like BYOL's encoder, but may differ from it in size and "
+                "pretraining data; the paper has no numbers for it."
             )
     if layout.custom_row.method_note and any(custom.recipe for custom in customs):
         yield layout.custom_row.method_note
@@ -274,11 +274,11 @@ def _describe_training(custom: _CustomRow) -> Iterator[str]:
     else:
         yield f"{label} is pretrained and evaluated like BYOL."
     if custom.overruled:
-        yield f"The table decides {join_words(custom.overruled)}, not the recipe of {label}."
+        yield f"The table overrides {join_words(custom.overruled)} in the recipe of {label}."
 
 
 def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> str:
-    """Return a setting of a recipe with what a profile has made of it: `schedule.batch_size 256 (here 128)`."""
+    """Format a recipe's setting with the value that the profile uses: `schedule.batch_size 256 (here 128)`."""
     if is_file_name(value):  # its path depends on where the experiment is saved
         value = short_name(value)
     if name in here:
@@ -286,5 +286,5 @@ def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> s
         return f"{name} {value} (here {used})"
     parts = dict.fromkeys(setting.rpartition(".")[2] for setting in here if setting.startswith(f"{name}."))
     if parts:
-        return f"{name} {value} (here with other {join_words(parts)})"
+        return f"{name} {value} (here with different {join_words(parts)})"
     return f"{name} {value}"

@@ -23,8 +23,8 @@ Row = dict[str, LabelValue | dict[str, str]]
 COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
 GROUP_LABEL = "group"  # in a layout's `pivot`, the column with the titles of the groups
-TRIAL_COLUMN = "trial"  # only a table of trials has it, which shows no test result
-GROUP_KEY = "competitors"  # is not shown; the rows of a search with the same value compete for one winner
+TRIAL_COLUMN = "trial"  # only in the table of a search's trials, which shows no test results
+GROUP_KEY = "competitors"  # a hidden label; search rows with the same value compete with each other
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,7 +66,7 @@ class BoldRule:
 
 @dataclass(frozen=True, kw_only=True)
 class Shape:
-    """How the files of a table arrange it; `TableLayout` explains the fields."""
+    """How a table is arranged in its output files; `TableLayout` explains the fields."""
 
     wide: bool = False
     pivot: dict[str, str] = field(default_factory=dict)
@@ -74,13 +74,13 @@ class Shape:
 
 @dataclass(frozen=True, kw_only=True)
 class CustomRowLabels:
-    """The labels of a row that repeats one of BYOL's with a user's encoder or method.
+    """The labels of a row that repeats a BYOL row with a custom encoder or method.
 
     Attributes:
         name_in: the label column that names the encoder or method.
         keep: the label columns that describe the evaluation, and are therefore the same as in BYOL's row.
         as_column: whether BYOL is a group of columns, so that another group is added instead of a row.
-        method_note: what the notes say about the table's changes to a method that has a recipe of its own.
+        method_note: a note on how the table changes a method that has a custom recipe.
 
     """
 
@@ -108,37 +108,37 @@ class TableLayout:
         rows: for each row, its labels and the name of its `cell`. In a table with groups, `cells` names a cell for each
             group. In `rows` and `quoted`, a pattern such as `"{group}_4096"` stands for the cells of all groups.
         paper: the numbers that the paper prints, by cell and metric.
-        doubts: the places where the paper or its sources contradict themselves; what we made of them is in `notes`.
+        doubts: the places where the paper or its sources contradict themselves; `notes` gives our interpretation.
         notes: everything else that a reader of the table should know.
-        legend: the few notes without which its numbers would be misread, and which therefore stand below it.
+        legend: the few notes that are needed to read the numbers correctly; they are printed below the table.
         merged: the label columns in which a label is printed only once if several neighbouring rows have it.
         settings: the label columns that show a setting of the run. If the profile changes a setting that a label shows,
             the new value is added to the label. A row may leave such a column blank.
         quoted: the cells whose numbers the paper quotes from other work.
         citations: for a label or the title of a group, the keys of the works in tables/references.bib that the paper
             cites for it.
-        simclr: which SimCLR the table compares with BYOL, in words that follow its name.
+        simclr: which SimCLR variant the table compares with BYOL, as a phrase that follows "SimCLR".
         shows_collapse: whether small profiles, at which even a collapsed encoder may score well, add a column for the
-            spread of the projections and a row for the untrained encoder.
-        wide: whether its float takes both columns of a paper that has two.
-        pivot: if its files have a row for each group, the label columns that they keep, with their headings; `group`
-            is that of the groups' titles. The other labels become headings of the numbers.
-        beside_paper: the same two, where only the view with the paper's numbers beside ours needs them.
-        title: what readers call the table, if not `Table` and its number.
-        name: what commands and files call the table. No file sets this and the following.
-        paper_table: the id of the paper's table whose layout this one has, if any.
-        custom_caption: a person's caption, which takes the place of `caption` and of the facts that follow it.
-        raw_latex: the texts that this person has typed as LaTeX, and which are therefore not escaped there.
-        custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
-        row_names, metric_titles: names for cells and headings for metrics that take the place of the usual ones.
-        cell_metrics: the metrics of those cells that do not have all of the table.
+            output standard deviation and a row for the untrained encoder.
+        wide: whether the LaTeX float spans both columns of a two-column paper.
+        pivot: transposes the output files to one row per group. Maps the label columns to keep to their headings;
+            `group` is the column of group titles. The other labels become headings of the number columns.
+        beside_paper: `wide` and `pivot` for the view that shows the paper's numbers beside ours.
+        title: the displayed title; by default, `Table` and the table's number.
+        name: the table's name in commands and file names. This field and the following are not set in YAML files.
+        paper_table: the id of the paper's table that this layout is based on, if any.
+        custom_caption: the user's caption, which replaces `caption` and the description of the setup.
+        raw_latex: the texts that the user wrote in LaTeX; they are not escaped in .tex files.
+        custom_rows: the label of the custom method or encoder in each cell that repeats a BYOL cell.
+        row_names, metric_titles: cell names and metric headings that replace the defaults.
+        cell_metrics: the metrics of each cell that has only some of the table's metrics.
         axes: the settings that vary independently of each other, and their headings. Settings that vary together count
             as one.
-        points: the cells that its figure draws, each with the labels of all axes.
-        baseline_cells: the cells with which the varied ones are compared, and the encoders before their training.
+        points: the cells that the sweep's figure plots, each with the labels of all axes.
+        baseline_cells: the cells that the swept cells are compared with, and the encoders before training.
         validation_metric: the metric by which winners are chosen; empty if there is none.
         hidden_cells: the cells whose test results are not shown.
-        winners: the cell with the best validation score, of all as `best` and of each row by its id, once it is known.
+        winners: the cell with the best validation score, once known: overall (key `best`) and per row (by row id).
 
     """
 
@@ -186,7 +186,7 @@ class TableLayout:
 
     @property
     def shows_paper(self) -> bool:
-        """Return whether our numbers stand beside the paper's, as they also do for released encoders."""
+        """Return whether published numbers are shown beside ours, as in the papers' tables and for released models."""
         return self.has_paper or bool(self.paper)
 
     @property
@@ -195,7 +195,7 @@ class TableLayout:
 
     @property
     def metrics_in_legend(self) -> bool:
-        """Return whether each group declares one metric, which then stands below the table, as in the paper."""
+        """Return whether each group has a single metric, which the legend then names, as in the paper."""
         return bool(self.groups) and all(len(group.metrics) == 1 for group in self.groups.values())
 
     def is_diagnostic(self, metric: str) -> bool:
@@ -222,7 +222,7 @@ class TableLayout:
     def number_columns(self) -> list[NumberColumn]:
         """Return the columns of numbers.
 
-        If all groups show the same metrics, the heading of a metric stands above the headings of the groups, as in the
+        If all groups show the same metrics, the heading of a metric is above the headings of the groups, as in the
         paper.
         """
         if not self.groups:
@@ -241,7 +241,7 @@ class TableLayout:
         return columns
 
     def shown_settings(self, cell: str) -> dict[str, str]:
-        """Return those entries of `settings` for whose column the row of a cell has a label."""
+        """Return the entries of `settings` whose column has a label in this cell's row."""
         if not self.settings:
             return {}
         row, _ = self.locate_cells().get(cell, (Row(), NO_GROUP))
@@ -278,7 +278,7 @@ class TableLayout:
         return short_names
 
     def name_encoders(self, cells: Collection[str]) -> list[str]:
-        """Return readable names for the encoders of the given cells; a custom one is named once for all its rows."""
+        """Return readable names for the encoders of the given cells; a custom encoder is named only once."""
         custom = dict.fromkeys(self.custom_rows[cell] for cell in cells if cell in self.custom_rows)
         others = [cell for cell in cells if cell not in self.custom_rows]
         return [*self.short_names(others), *custom]
@@ -334,7 +334,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     document = read_yaml(definitions_root() / "tables" / f"table{table}.yaml")
     layout = document_to_dataclass(TableLayout, document)
     if layout.table != table:
-        raise document.error("table", f"is '{layout.table}' in the file of table {table}")
+        raise document.error("table", f"is '{layout.table}', but must be '{table}' to match the file name")
     quoted: list[str] = []
     for pattern in layout.quoted:
         quoted += _expand_group_pattern(layout, pattern).values()
@@ -362,7 +362,7 @@ def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
             _check_known(key, [name, *layout.columns], "column", document, where)
         declared = row.get(name)
         if declared is None:
-            raise document.error(where, f"names no {name.removesuffix('s')}")
+            raise document.error(where, f"has no {name.removesuffix('s')}")
         if not layout.groups:
             yield row
             continue
@@ -388,7 +388,9 @@ def _expand_group_pattern(layout: TableLayout, cells: str) -> dict[str, str]:
 def _check_rows(layout: TableLayout, document: YamlDocument, declared: tuple[str, ...]) -> None:
     for cell in layout.quoted:
         if cell in declared:
-            problem = f"'{cell}' has runs: experiments/tables/table{layout.table}.yaml declares them"
+            problem = (
+                f"'{cell}' cannot be quoted, because experiments/tables/table{layout.table}.yaml declares its runs"
+            )
             raise document.error("quoted", problem)
     cells = (*declared, *layout.quoted, *protocol_cells(layout.table))
     shown = []
@@ -406,13 +408,13 @@ def _check_rows(layout: TableLayout, document: YamlDocument, declared: tuple[str
 
 def _check_metrics(layout: TableLayout, document: YamlDocument) -> None:
     if not layout.groups and not layout.metrics:
-        raise document.error("metrics", "names no metric")
+        raise document.error("metrics", "needs at least one metric")
     known = list_metric_names()
     for metric in layout.metrics:
         _check_known(metric, known, "metric", document, "metrics")
     for name, group in layout.groups.items():
         if not layout.group_metrics(name):
-            raise document.error(f"groups.{name}", "names no metric")
+            raise document.error(f"groups.{name}", "needs at least one metric")
         for metric in group.metrics:
             _check_known(metric, known, "metric", document, f"groups.{name}.metrics")
 

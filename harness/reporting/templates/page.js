@@ -160,14 +160,14 @@ function open(number) {
   summary.push(["all details", command(`harness explain table${cell} --profile ${profile}`)]);
   const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },
-      make("h3", {}, `Seed ${seed}: ${values[seed] ?? "no number"}`),
+      make("h3", {}, `Seed ${seed}: ${values[seed] ?? "no result"}`),
       make("div", { class: "pair" }, runBlock("encoder", encoder), runBlock("evaluation", evaluation))));
   present(`Table ${cell.split(":")[0]}: ${number.closest("tr").dataset.name}`,
     definitions(summary),
     ...seedPlots(cell),
     ...runs,
-    ...specBlocks("Settings of the encoder", seeds.map((one) => one.encoder)),
-    ...specBlocks("Settings of the evaluation", seeds.map((one) => one.evaluation)));
+    ...specBlocks("Encoder settings", seeds.map((one) => one.encoder)),
+    ...specBlocks("Evaluation settings", seeds.map((one) => one.evaluation)));
 }
 
 // --- the comparison of rows ---

@@ -9,7 +9,7 @@ function shape(tag, attributes, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
 
-/** Return the attributes of each entry's lines: its method's colour, and other dashes than earlier entries of that colour. */
+/** Return the attributes of each entry's lines: its method's colour, and a dash pattern that is new for that colour. */
 function strokes(entries) {
   return entries.map(({ colour }, place) => {
     const earlier = entries.slice(0, place).filter((entry) => entry.colour === colour).length;
@@ -33,7 +33,7 @@ function tickText(value, asPower) {
   return text.replace("-", "−");
 }
 
-/** Return an axis from one round number to another that holds the values: its ticks, and where a value lies, from 0 to 1. */
+/** Return an axis with round limits around the values: its ticks, and a function that maps a value to [0, 1]. */
 function axis(values, intervals, logarithmic) {
   const scale = logarithmic ? Math.log10 : (value) => value;
   let [low, high] = [Math.min, Math.max].map((pick) => scale(values.reduce((a, b) => pick(a, b))));
@@ -79,7 +79,7 @@ function drawPlot(lines, title, logarithmic) {
     }));
 }
 
-/** Return a plot with its controls. Each entry has a name, a colour and the keys of its runs; ticks in the legend choose the entries. */
+/** Return a plot with its controls. Each entry has a name, a colour and the keys of its runs; checkboxes in the legend select the entries. */
 function overlay(entries) {
   const styles = strokes(entries);
   const titles = curves.titles.filter((title) => entries.some(({ keys }) => keys.some((key) => curves.lines[key][title])));
@@ -96,7 +96,7 @@ function overlay(entries) {
     logarithmic.disabled = lines.some((line) => line.points.some(([, value]) => value <= 0));
     if (logarithmic.disabled) logarithmic.checked = false;
     drawing.replaceChildren(
-      lines.length ? drawPlot(lines, metric.value, logarithmic.checked) : make("p", {}, "Tick an entry of the legend to see its curves."));
+      lines.length ? drawPlot(lines, metric.value, logarithmic.checked) : make("p", {}, "Select a legend entry to see its curves."));
   };
   const tickAll = (text, checked) => {
     const button = make("button", { type: "button" }, text);
@@ -132,7 +132,7 @@ function cellPlots(cells) {
   }
   const entries = [...sharing].map(([runs, [cell, ...others]]) => ({
     name: (severalTables ? `Table ${tableOf(cell)}: ` : "") + curves.cells[cell].name +
-      (others.length ? ` (and ${others.length} more with this pretraining)` : ""),
+      (others.length ? ` (and ${others.length} more with the same pretraining run)` : ""),
     colour: curves.cells[cell].colour,
     keys: runs.split(" "),
   }));

@@ -46,7 +46,7 @@ def report_rows() -> tuple[str, list[list[str]]]:
 
 
 @pytest.mark.slow
-def test_methods_stand_beside_their_baselines(write: Callable[..., Record], drawn: list[Figure]) -> None:
+def test_methods_are_shown_beside_their_baselines(write: Callable[..., Record], drawn: list[Figure]) -> None:
     declare([*SWEEP, "--method", "simclr_r50_300ep"])
     finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
@@ -78,7 +78,7 @@ def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record]
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
-def test_rows_are_in_the_order_in_which_they_were_typed(write: Callable[..., Record]) -> None:
+def test_rows_keep_the_given_order(write: Callable[..., Record]) -> None:
     methods = ["--method", "simclr", "--method", "byol"]
     declare(["sweep", *methods, "--grid", "optimizer.base_lr=3,0.3,30", "--name", "mine"])
     finish(write, "mine", {"simclr-base_lr30": 90.0, "simclr-base_lr0.3": 80.0, "byol-base_lr0.3": 95.0})
@@ -109,7 +109,7 @@ def test_a_matrix_of_methods_shows_only_the_test_results_of_their_winners(write:
     assert report_rows()[1][1:3] == [["32", "70.0", "60.0", "", "61.0"], ["64", "80.0", "50.0", "81.0", ""]]
 
 
-def test_one_grid_is_no_matrix(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_matrix_needs_more_than_one_grid(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([*SWEEP, *TAU, "--matrix"]) == 2
     assert "--matrix" in capsys.readouterr().err
     assert saved_names() == []
@@ -119,7 +119,9 @@ BOTH = ["--evaluate", "linear_imagenet", "--evaluate", "knn_imagenet"]
 
 
 @pytest.mark.usefixtures("drawn")
-def test_several_evaluations_share_their_pretrainings_and_the_first_chooses(write: Callable[..., Record]) -> None:
+def test_several_evaluations_share_pretraining_runs_and_the_first_selects_the_winner(
+    write: Callable[..., Record],
+) -> None:
     declare([*SWEEP, *TAU, *BOTH, "--set", "evaluate.epochs=3"])
     assert Counter(run.kind for run in Study("mine").plan().todo) == {"pretrain": 2, "linear": 3, "knn": 3}
     knn = {"tau_base0.9.knn_imagenet": 90.0, "tau_base0.99.knn_imagenet": 80.0}
@@ -153,7 +155,7 @@ def test_recipes_of_one_method_are_named_by_what_differs() -> None:
 
 
 @pytest.mark.parametrize(("grid", "is_noted"), [("evaluate.epochs=3,5", True), ("schedule.epochs=3,5", False)])
-def test_a_table_says_if_the_untrained_encoder_has_no_part_in_a_grid_of_probes(grid: str, is_noted: bool) -> None:
+def test_a_table_says_if_the_untrained_encoder_is_left_out_of_a_probe_sweep(grid: str, is_noted: bool) -> None:
     declare([*SWEEP, "--grid", grid])
     (layout,) = Study("mine").selection.layouts.values()
     assert bool(layout.legend) == is_noted
@@ -239,7 +241,7 @@ def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write: C
 
 @pytest.mark.slow
 @pytest.mark.parametrize("origin", ["results file", "downloaded file"])
-def test_latex_that_somebody_else_has_typed_stays_escaped(write: Callable[..., Record], origin: str) -> None:
+def test_untrusted_latex_stays_escaped(write: Callable[..., Record], origin: str) -> None:
     attack = r"\input{/etc/passwd}"
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={attack}", f"--caption={attack}"])
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
