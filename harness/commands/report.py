@@ -7,6 +7,7 @@ from typing import Any
 
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines
+from harness.core.text import unique_notices
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -22,6 +23,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=report)
 
 
+@unique_notices()
 def report(pdf: bool, columns: int, **arguments: Any) -> int:
     """Write and print a report."""
     print_lines(make_study(arguments).report(pdf=pdf, columns=columns).lines)

@@ -17,7 +17,7 @@ from harness.commands.plan import print_cost, print_plan
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
-from harness.core.text import print_line, print_notice
+from harness.core.text import print_line, print_notice, unique_notices
 from harness.study.job import open_job, write_job
 from harness.study.running import retire_changed_runs
 from harness.study.study import RunsFailedError, Study
@@ -32,19 +32,20 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="with --redo-changed, do not ask first")
     parser.add_argument("--job", type=Path, metavar="FOLDER", help="run the copy that --submit has made")
     add_submit_arguments(parser, Submission(check_job))
-    parser.set_defaults(command=run, verb=parser.prog.split()[-1])
+    parser.set_defaults(command=run, command_name=parser.prog.split()[-1])
 
 
+@unique_notices()
 def run(
-    verb: str, debug: bool, redo_changed: bool, yes: bool, job: Path | None, dry_run: bool, **arguments: Any
+    command_name: str, debug: bool, redo_changed: bool, yes: bool, job: Path | None, dry_run: bool, **arguments: Any
 ) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
     if dry_run:
-        study = _select_study(verb, arguments)
+        study = _select_study(command_name, arguments)
         print_plan(study, study.plan(), runs=True)
         return 0
     if job is None:
-        return _run_study(_select_study(verb, arguments), debug, redo_changed, yes)
+        return _run_study(_select_study(command_name, arguments), debug, redo_changed, yes)
     if any(value for name, value in arguments.items() if name != "profile"):
         raise ConfigError("--job: the job has its own targets and modifiers", "leave out the others")
     with open_job(job) as saved:
@@ -69,8 +70,9 @@ def _confirm_redo(yes: bool) -> bool:
     return yes or confirm("Repeat them? [y/N] ")
 
 
+@unique_notices()
 def check_job(
-    gpus: dict[str, Any], words: list[str], /, verb: str, redo_changed: bool, yes: bool, **arguments: Any
+    gpus: dict[str, Any], words: list[str], /, command_name: str, redo_changed: bool, yes: bool, **arguments: Any
 ) -> JobCommand | None:
     """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables.
 
@@ -84,7 +86,7 @@ def check_job(
         if redo_changed:
             raise ConfigError("--job: its runs were chosen at its submission", "leave out --redo-changed")
         return JobCommand(words)
-    study = _select_study(verb, arguments)
+    study = _select_study(command_name, arguments)
     estimate = study.check(**gpus)
     with ExitStack() as undo:
         if redo_changed:
@@ -105,13 +107,15 @@ def check_job(
         )
 
 
-def _select_study(verb: str, arguments: dict[str, Any]) -> Study:
-    if verb == "evaluate":
+def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:
+    if command_name == "evaluate":
         arguments = name_evaluation_settings(arguments)
         arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
     if not has_target(arguments):  # nobody should start the runs of all tables by accident
-        raise ConfigError(f"name what to {verb}", f"`harness {verb} --help` has an example")
+        raise ConfigError(f"name what to {command_name}", f"`harness {command_name} --help` has an example")
     study = make_study(arguments, print_line)
-    if verb == "search" and not (arguments["over"] or any(experiment.search for experiment in study.experiments)):
+    if command_name == "search" and not (
+        arguments["over"] or any(experiment.search for experiment in study.experiments)
+    ):
         raise ConfigError("a search needs at least one range", "add --over lr=log:0.05:1")
     return study

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 
 Say = Callable[[str], None]  # gets each line of progress
 _HIDDEN = "***"
@@ -15,10 +16,25 @@ _QUERY = re.compile(r"\?\S*")
 _LONG_HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{56}\b")
 # Control characters, line separators, and marks that reorder the text around them. Tabs are harmless.
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+_PRINTED = ContextVar[set[str]]("printed_notices")
+
+
+@contextmanager
+def unique_notices() -> Iterator[None]:
+    """Print each distinct notice only once within this block."""
+    token = _PRINTED.set(_PRINTED.get(set()))
+    try:
+        yield
+    finally:
+        _PRINTED.reset(token)
 
 
 def print_notice(line: str) -> None:
     """Print a line to stderr, because stdout is for results."""
+    printed = _PRINTED.get(set())
+    if line in printed:
+        return
+    printed.add(line)
     with suppress(BrokenPipeError):  # Ctrl-C also ends a `tee` that reads the output
         print(f"harness: {escape_controls(line)}", file=sys.stderr, flush=True)
 

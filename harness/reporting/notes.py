@@ -23,10 +23,11 @@ MEANINGS = {
     "trivial": "No better than an answer that ignores the image",
     "grid_edge": "The evaluation has a grid of its own, such as learning rates for the probe, and chose its edge",
 }
-UNMEASURED = (
-    "Uniformity is left out for runs of version 0.4, which measured it on the projections instead of the encoder's "
-    "output (to train them again, add --redo-changed to harness run)"
-)
+UNMEASURED = "Uniformity is omitted for runs from version 0.4, which measured it on projections, not on encoder outputs"
+ADVICE = {  # appended to warnings, and never written to LaTeX
+    UNMEASURED: "To retrain these runs, add --redo-changed to harness run.",
+    MEANINGS["grid_edge"]: "Consider extending the grid (e.g. evaluate.learning_rates).",
+}
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper prints no spread, so its accuracy has to tell of a collapse
 MOST_WARNED_ROWS = 3
 
@@ -105,7 +106,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
         if len(names) > MOST_WARNED_ROWS:
             names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]
         if names:
-            warnings.append(f"{problem}: {'; '.join(names)}.")
+            warnings.append(f"{problem}: {'; '.join(names)}. {ADVICE.get(problem, '')}".rstrip())
     return warnings
 
 
@@ -282,7 +283,9 @@ def _describe_status(number: CellNumber) -> str:
 
 def _describe_differences(table: Table) -> Iterator[str]:
     """Yield the conclusions, or else the differences in which a seed is missing, has diverged or has no partner."""
-    yield from table.conclusions
+    yield from table.conclusions.values()
+    if table.conclusions and table.simclr_variant:
+        yield f"SimCLR here is {table.simclr_variant}."
     if table.conclusions or not table.shows_differences:
         return
     names = table.layout.cell_names()

@@ -13,6 +13,7 @@ from functools import cache, cached_property
 from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
 
+from harness.config.labels import lower_heading
 from harness.core.text import pluralize
 from harness.reporting.frame import MARK_COLUMNS, MarkCounts
 from harness.reporting.layouts.table_layout import PaperNumber
@@ -287,12 +288,12 @@ class Difference:
 
     @property
     def obstacle(self) -> str:
-        """Return the end of a sentence that begins with `No verdict`; empty if there can be one."""
+        """Return the reason why there is no verdict, or "" if there is a verdict."""
         obstacles = {
-            "on the validation split, by which settings are chosen": ".valid." in self.number.metric,
-            "with missing or diverged seeds": not self.is_complete,
-            "from one run": self.is_one_run and not self.paper,
-            "from seeds that all give the same difference": self.interval is None and not self.is_one_run,
+            "the validation split is used for tuning": ".valid." in self.number.metric,
+            "missing or diverged seeds": not self.is_complete,
+            "only one pretraining run": self.is_one_run and not self.paper,
+            "all seeds give the same difference": self.interval is None and not self.is_one_run,
         }
         for words, applies in obstacles.items():
             if applies:
@@ -301,16 +302,18 @@ class Difference:
 
     @property
     def verdict(self) -> str:
-        """Return on which side our interval lies, by the published sign if there is one; empty with an obstacle."""
+        """Return the outcome of the comparison with its caveats, or "" if there is an obstacle."""
         if self.obstacle:
             return ""
+        return qualify_verdict(self._outcome, self.is_one_run, self.number.is_toy or self.baseline.is_toy)
+
+    @property
+    def _outcome(self) -> str:
         if self.sign == 0:
-            words = "includes zero"
-        elif self.paper:
-            words = "same sign" if self.sign * self.paper > 0 else "other sign"
-        else:
-            words = "better" if (self.sign > 0) == get_metric(self.number.metric).higher_is_better else "worse"
-        return qualify_verdict(words, self.is_one_run, self.number.is_toy or self.baseline.is_toy)
+            return "inconclusive"
+        if self.paper:
+            return "same direction" if self.sign * self.paper > 0 else "opposite direction"
+        return "better" if (self.sign > 0) == get_metric(self.number.metric).higher_is_better else "worse"
 
     @property
     def is_significant(self) -> bool:
@@ -345,22 +348,26 @@ class Difference:
             parts += [f"{title}: {count} of {side.seeds_required} {what}" for what, count in counts.items() if count]
         return "; ".join(parts)
 
-    def describe(self, name: str, which_baseline: str = "") -> str:
-        """Return a sentence with the difference, its interval, its seeds and its verdict; empty without results."""
+    def describe(self, name: str, dataset: str = "", paper_dataset: str = "") -> str:
+        """Summarise our difference and the paper's in one line; return "" if there are no results."""
         if self.ours is None:
             return ""
-        metric = get_metric(self.number.metric)
-        baseline = f"{self.baseline_name} ({which_baseline})" if which_baseline else self.baseline_name
-        unit = " points" if metric.unit == "percent" else ""
+        amount = f"{self.format_value(self.ours)} {lower_heading(get_metric(self.number.metric).title)}"
+        if dataset or self.number.is_toy or self.baseline.is_toy:
+            amount += f" on {dataset or 'toy data'}"
         details = [self.describe_seeds(name)]
         if self.interval:
-            details.insert(0, f"{INTERVAL_NAME} {self.format_interval()}")
+            details.append(f"{INTERVAL_NAME} {self.format_interval()}")
+            if not self.repeats_training:
+                details.append("the seeds repeat only the evaluation")
+        line = f"{name} vs. {self.baseline_name}: {amount} ({'; '.join(details)})"
+        if self.obstacle:
+            line += f"; no verdict ({self.obstacle})"
+        elif self.sign == 0 or not self.paper:
+            line += f"; {self._outcome}"
         if self.paper is not None:
-            details.append(f"published: {self.format_paper()}")
-
-        verdict = self.verdict or f"no verdict {self.obstacle}"
-        amount = f"{self.format_value(self.ours)}{unit} in {metric.title}"
-        return f"{name} minus {baseline} is {amount} ({'; '.join(details)}): {verdict}."
+            line += f". The paper reports {self.format_paper()}" + (f" on {paper_dataset}" if paper_dataset else "")
+        return f"{line}."
 
 
 def qualify_verdict(words: str, is_one_run: bool, is_toy: bool) -> str:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from operator import attrgetter
@@ -19,7 +20,7 @@ from harness.config.expanded_table import (
     describe_size_differences,
     describe_unapplied_settings,
 )
-from harness.config.labels import METHOD_COLUMN
+from harness.config.labels import METHOD_COLUMN, title_dataset
 from harness.config.scale_notices import describe_unequal_lengths
 from harness.core.text import escape_controls, join_words, shorten_hashes
 from harness.reporting.baseline import compare_with_baseline
@@ -47,7 +48,8 @@ from harness.reporting.statistics import (
     summarize_seeds,
     wilson_interval,
 )
-from harness.specs.datasets import dataset_facts
+from harness.reporting.winners import EXTEND_RANGE
+from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts
 from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_version import find_changed_files, name_files
@@ -56,6 +58,8 @@ from harness.tracking.results_file import ResultsFile
 
 MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
 FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and more
+_PAPER_SETUP = re.compile(r" \([^()]*\d epochs[^()]*\)")  # in a built-in caption
+_PAPER_DATASET = re.compile("ImageNet|CIFAR|Places|VOC|NYU")
 
 
 @dataclass(frozen=True)
@@ -82,7 +86,8 @@ class Table:
         tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
         in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
         differences, shows_differences: each number minus that of the baseline, and whether they have columns.
-        conclusions: a sentence on each of the main differences.
+        conclusions: a summary of each main difference, keyed by the cell and its baseline.
+        simclr_variant: which variant of SimCLR is the baseline, if any.
         in_papers_shape: whether published numbers have no columns of their own, and stand only where we have no run.
 
     """
@@ -109,7 +114,8 @@ class Table:
     in_float16: bool = False
     differences: Mapping[Place, Difference] = field(default_factory=dict)
     shows_differences: bool = False
-    conclusions: tuple[str, ...] = ()
+    conclusions: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    simclr_variant: str = ""
     in_papers_shape: bool = False
 
     @cached_property
@@ -155,20 +161,20 @@ class Table:
     def caption(self) -> str:
         return self.layout.custom_caption or self.description
 
-    @property
+    @cached_property
     def description(self) -> str:
-        """Return what the table shows and how our numbers were made; the latter first, if it is not the paper's way."""
+        """Return the table's subject, followed by the setup that produced our numbers."""
         subject = self.layout.caption.removesuffix(".")
         facts = "; ".join(filter(None, (*_list_conditions(self), _describe_seeds(self))))
         planned = [number for number in self.numbers.values() if number.seeds_required]
         if planned and not any(number.values or number.diverged for number in planned):
             facts = "no results yet"
-        elif self.layout.has_paper and self.scale_note:
-            return f"Ours: {facts}. Adapted from: {subject}."
+        elif self.layout.shows_paper and (self.is_toy or (self.layout.has_paper and self.scale_note)):
+            return _describe_changed_setup(self, facts)
         if not facts:
             return f"{subject}."
         if self.layout.shows_paper:
-            return f"{subject}. Ours: {facts}."
+            return f"{subject}. Our runs: {facts}."
         return f"{subject}. {facts[0].upper()}{facts[1:]}."
 
     def quotes(self, number: CellNumber) -> bool:
@@ -186,14 +192,49 @@ def format_setting(value: object) -> str:
     return f"{value:.4g}" if isinstance(value, float) else shorten_hashes(value)
 
 
+def select_cells(table: Table, cells: Collection[str]) -> Table:
+    """Return a table with only these cells, for the terminal. Hidden test results stay hidden."""
+    selected = set(cells)
+    if selected.issuperset(number.cell for number in table.expected_numbers):
+        return table
+    legend = tuple(line for line in table.layout.legend if not line.endswith(EXTEND_RANGE))
+    return replace(
+        table,
+        layout=replace(table.layout, legend=legend),
+        numbers={place: one for place, one in table.numbers.items() if one.cell in selected},
+        differences={place: one for place, one in table.differences.items() if one.number.cell in selected},
+        conclusions={pair: line for pair, line in table.conclusions.items() if selected.issuperset(pair)},
+        imported_cells=tuple(cell for cell in table.imported_cells if cell in selected),
+        same_run_cells=[group for group in table.same_run_cells if selected.intersection(group)],
+        same_condition_cells=[group for group in table.same_condition_cells if selected.intersection(group)],
+    )
+
+
+def _describe_changed_setup(table: Table, facts: str) -> str:
+    """Return a caption in which the paper's dataset and epochs cannot be mistaken for ours."""
+    layout = table.layout
+    subject = layout.caption.removesuffix(".")
+    paper_setup = ""
+    found = _PAPER_SETUP.search(subject)
+    if layout.has_paper and found and not any(found[0] in label for label in layout.custom_rows.values()):
+        paper_setup = found[0]
+        subject = subject.replace(paper_setup, "", 1)
+    if layout.has_paper and _PAPER_DATASET.search(subject) and (table.is_toy or table.datasets):
+        subject += ", adapted to toy data" if table.is_toy else ", adapted to other data"
+    our_setup = f" ({facts})" if facts else ""
+    if table.is_toy:
+        return (
+            f"{subject}. Our results use a toy setup{our_setup} and are not comparable with the paper's{paper_setup}."
+        )
+    return f"{subject}. Our setup{our_setup} differs from the paper's{paper_setup}."
+
+
 def _list_conditions(table: Table) -> Iterator[str]:
     """Yield what a reader must know before comparing our numbers with any others."""
     if table.layout.table == AUGMENTATION_TABLE:
         yield f"as set by the profile {table.profile}"
     if table.layout.has_paper or table.scale_note not in table.layout.caption:
         yield table.scale_note
-    if table.is_toy and table.layout.shows_paper:
-        yield "stand-in data, not comparable with the published numbers"
     if table.in_float16:
         yield "in float16"
     if table.used_for_tuning:
@@ -469,7 +510,9 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     if expansion.note:
         legend += (expansion.note,)
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
-    return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code), exported_commits=commits)
+    return replace(
+        table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code), exported_commits=commits
+    )
 
 
 def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[str]]) -> Iterator[str]:
@@ -533,12 +576,29 @@ def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
         if not which_simclr or "byol" in cell.split("_") or cell in layout.custom_rows:
             main.setdefault(cell, difference)
 
-    conclusions = []
+    conclusions = {}
     if len(main) <= MAX_CONCLUSIONS:
         compared = {*main, *(difference.baseline.cell for difference in main.values())}
         has_distinct_methods = len({methods[cell] for cell in compared}) == len(compared)
         subjects = methods if has_distinct_methods else names
-        conclusions = [one.describe(subjects[cell], which_simclr) for cell, one in main.items() if one.ours is not None]
+        for cell, one in main.items():
+            if one.ours is not None:
+                conclusions[cell, one.baseline.cell] = one.describe(subjects[cell], *_name_datasets(table, cell))
     return replace(
-        table, differences=differences, shows_differences=experiment.differences, conclusions=tuple(conclusions)
+        table,
+        differences=differences,
+        shows_differences=experiment.differences,
+        conclusions=conclusions,
+        simclr_variant=which_simclr,
+    )
+
+
+def _name_datasets(table: Table, cell: str) -> tuple[str, str]:
+    """Return our dataset and the paper's dataset for a cell, or empty names if they are the same."""
+    replaced = table.datasets.get(cell)
+    if replaced is None:
+        return "", ""
+    ours = str(replaced.here)
+    return "synthetic data" if ours.endswith(SYNTHETIC_SUFFIX) else title_dataset(ours), title_dataset(
+        str(replaced.paper)
     )

@@ -23,7 +23,7 @@ from harness.reporting.notes import compare_collapses, describe_origin, list_war
 from harness.reporting.page import Page, write_page
 from harness.reporting.requested import list_requested_cells
 from harness.reporting.statistics import CellNumber
-from harness.reporting.table import Table, build_table
+from harness.reporting.table import Table, build_table, select_cells
 from harness.reporting.table_files import NOTES_SUFFIX, write_table
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
@@ -164,20 +164,24 @@ def write_report(
             run_progress=progress,
         )
 
+    judgements = judge_findings(judged) if judged else []
+    printed = _narrow_to_selected_cells(selection, {name: tables[name] for name in written})
     for name, paths in written.items():
-        report.lines += ["", *render_markdown(tables[name]).split("\n")]
+        advice: list[str] = []
         if not selection.experiments[name].is_packaged:
-            report.lines += _advise_on_scale(tables[name], expansions[name])
+            advice += _advise_on_scale(tables[name], expansions[name])
             paths.extend(_write_custom_page(build_page([name]), folders[name]))
-        _list_table_files(report, tables[name], paths)
-        _conclude_table(report, tables[name])
+        if name in printed:
+            _add_table(report, printed[name], advice)
+        notes = [path for path in paths if path.name == f"{tables[name].layout.name}.{NOTES_SUFFIX}"]
+        report.add_files("written", [path for path in paths if path not in notes])
+        report.add_files("notes", notes)
     for files in drawn.values():
-        report.add_files("drawn", files.paths)
+        report.add_files("figure", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    judgements = judge_findings(judged) if judged else []
+    _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), printed)
     _add_findings(report, judgements, selection.profile, folders, kept)
-    _warn_of_findings(report, judgements, judged)
     if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
         page = replace(build_page(papers), judgements=tuple(judgements))
@@ -196,18 +200,39 @@ def _add_findings(
         report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
-def _warn_of_findings(report: Report, judgements: Sequence[Judgement], judged: Mapping[str, Table]) -> None:
+def _narrow_to_selected_cells(selection: Selection, tables: Mapping[str, Table]) -> Mapping[str, Table]:
+    """Return the tables as the terminal shows them: with `--cell`, only the selected cells."""
+    if not selection.patterns:
+        return tables
+    selected = {
+        one.table: select_cells(tables[one.table], one.cells) for one in selection.requested if one.table in tables
+    }
+    return {name: table for name, table in selected.items() if table.numbers}
+
+
+def _warn_of_findings(
+    report: Report, judgements: Sequence[Judgement], judged: Mapping[str, Table], warned: Mapping[str, Table]
+) -> None:
+    """Add the warnings about the findings' cells, except for warnings that the tables in `warned` already gave."""
     cells = defaultdict[str, set[str]](set)
     for judgement in judgements:
         if judgement.seeds:
             for name, cell in judgement.finding.places:
                 cells[name].add(cell)
     for name in cells:
-        _add_warnings(report, judged[name], cells[name])
+        if name not in judged:
+            continue
+        if name in warned:  # the findings may use more seeds than the table, and so have more warnings
+            cells[name] = {
+                cell
+                for cell in cells[name]
+                if list_warnings(judged[name], [cell]) != list_warnings(warned[name], [cell])
+            }
+        if cells[name]:
+            _add_warnings(report, judged[name], cells[name])
 
 
 def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) -> None:
-    """Add the warnings of a table that is not printed itself."""
     report.lines += [f"Warning ({table.layout.name}): {warning}" for warning in list_warnings(table, of_cells)]
 
 
@@ -245,24 +270,17 @@ def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
     yield write_page(page, folder, "index" if folder.parent.name == table.layout.name else table.layout.name)
 
 
-def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> None:
-    """Add the lines below a table: how to prepare the data that it lacks, and its files."""
-    commands: set[str] = set()
-    for number in table.numbers.values():
-        commands.update(number.commands)
-    if commands:
+def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:
+    """Add the warnings and advice, then the table, then a summary of what it shows."""
+    report.lines += ["", *advice]
+    _add_warnings(report, table)
+    if commands := {command for number in table.numbers.values() for command in number.commands}:
         report.lines.append(f"to prepare the missing data, run {join_commands(commands)}")
-    notes = [path for path in paths if path.name == f"{table.layout.name}.{NOTES_SUFFIX}"]
-    report.add_files("written", [path for path in paths if path not in notes])
-    report.add_files("notes", notes)
-
-
-def _conclude_table(report: Report, table: Table) -> None:
-    """Add what a reader should take from a table: what may mislead, the main differences, and the collapses."""
-    warnings = [f"Warning: {warning}" for warning in list_warnings(table)]
-    for paragraph in (warnings, table.conclusions, compare_collapses(table)):
-        if paragraph:
-            report.lines += ["", *paragraph]
+    if report.lines[-1]:
+        report.lines.append("")
+    report.lines += render_markdown(table).split("\n")
+    if summary := [*table.conclusions.values(), *compare_collapses(table)]:
+        report.lines += [*summary, ""]
 
 
 def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:
@@ -296,27 +314,27 @@ def write_paper(
             f"make a table first, such as `harness run 5b --profile {profile}`",
         )
     report = _start_report(selection, tables, judged)
-    shown = []
+    shown = {}
     unfinished = []
     for name, table in report.tables.items():
         is_named = not (selection.request.everything and selection.experiments[name].is_packaged)
         if _are_finished(table.numbers.values()) or (is_named and table.has_results):
-            shown.append(table)
-            _add_warnings(report, table)
+            shown[name] = table
         elif is_named or table.has_results:
             unfinished.append(name)
+    for table in _narrow_to_selected_cells(selection, shown).values():
+        _add_warnings(report, table)
     if unfinished:
         report.lines.append(f"left out, because they are unfinished: tables {', '.join(unfinished)}")
 
     judgements = judge_findings(judged or tables)
-    if judged:
-        _warn_of_findings(report, judgements, judged)
+    _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), shown)
 
     figures = list(selection.figures)
     if selection.request.everything:
         figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
     drawings = [paper_figure.draw_paper_figure(figure, tables, selection.expansions, results) for figure in figures]
-    drawings += map(sweeps.draw_sweep_figure, shown)
+    drawings += map(sweeps.draw_sweep_figure, shown.values())
 
     folder = parent / _name_paper_folder(selection, two_columns)
     check_tables_writable(folder)
@@ -324,14 +342,16 @@ def write_paper(
         profile=profile,
         origin=describe_origin(*tables.values(), *judged.values()),
         judgements=judgements,
-        tables=shown,
+        tables=list(shown.values()),
         figures=[drawing for drawing in drawings if drawing],
         two_columns=two_columns,
     )
     source = paper.write_sources(content, folder)
     report.add_files("sources", [source])
     if missing := paper.find_missing_program():
-        remedy = f"install LaTeX (Debian: {paper.DEBIAN_PACKAGE}), or compile that folder elsewhere"
+        remedy = (
+            f"install LaTeX (Debian: {paper.DEBIAN_PACKAGE}), or compile the sources elsewhere with pdflatex and bibtex"
+        )
         report.lines.append(f"no PDF file was made, because {missing} is not installed; {remedy}")
     else:
         report.add_files("paper", [paper.compile_pdf(source)])

@@ -30,7 +30,7 @@ from harness.core.breakpoints import refuse_breakpoints
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_packages
 from harness.core.paths import display_path, hide_working_folder
-from harness.core.text import Say, print_line, print_notice
+from harness.core.text import Say, print_line, print_notice, unique_notices
 from harness.launch.cost import find_gpu
 from harness.launch.doctor.findings import Finding
 from harness.launch.estimate import (
@@ -78,12 +78,21 @@ from harness.study.running import (
     retire_changed_runs,
 )
 from harness.study.search import declare_best, describe_later_runs, describe_winners
-from harness.study.selection import Request, Selection, Target, select_experiments, select_findings, select_request
+from harness.study.selection import (
+    Request,
+    Selection,
+    Target,
+    add_recorded_seeds,
+    select_experiments,
+    select_findings,
+    select_request,
+)
 from harness.study.sharing import Source
 from harness.study.smoke_test import SmokeTestResult, run_smoke_test
 from harness.study.snapshots import refuse_useless_snapshots, warn_of_missing_snapshots
 from harness.study.sync import send_files, sync_results
 from harness.tracking.results import Results, read_results
+from harness.tracking.results_file import ResultsFile
 from harness.tracking.run_index import add_to_index
 
 if TYPE_CHECKING:
@@ -113,7 +122,7 @@ class Study:
         targets: one or several tables, figures, recipes, YAML files, names of saved experiments, or results of
             `harness.experiment`. By default, the methods and encoders among the modifiers, or else all tables.
         profile: the scale of the experiments.
-        cell: the cells to execute, with wildcards as in a shell, or `best`; tables always show all cells.
+        cell: the cells to run and print, with shell-style wildcards, or `best`. The files always contain all cells.
         source: a results file or the address of an MLflow store, which is read instead of HARNESS_HOME.
         say: gets each line of progress. Warnings go to stderr.
         modifiers: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
@@ -146,7 +155,7 @@ class Study:
         self._source = None if source is None else Source(os.fspath(source), profile)
         self._importer = Importer(profile, say)
         self._selection: Selection | None = None
-        with suppress(NotImportedError):  # the first verb either executes the file, or raises this again
+        with suppress(NotImportedError):  # the first command either executes the file, or raises this again
             self._selection = self._select()
 
     @property
@@ -170,6 +179,8 @@ class Study:
         if profile.seeds:
             results = self._read_records()
             expansions = tuple(limit_seeds(one, results) for one in selection.expansions)
+            if isinstance(results, ResultsFile):  # no more runs will finish, so do not wait for the other cells' seeds
+                expansions = tuple(add_recorded_seeds(one, results) for one in expansions)
             selection = replace(selection, expansions=expansions)
         patterns = [pattern for pattern in self._patterns if pattern != BEST_CELL]
         if BEST_CELL in self._patterns:
@@ -290,6 +301,7 @@ class Study:
         return run_smoke_test(self.selection, self.site, self._say)
 
     @hide_working_folder()
+    @unique_notices()
     def run(self, *, debug: bool = False, redo_changed: bool | Callable[[], bool] = False) -> Report:
         """Save the experiments, execute their missing runs, and write the report; a second call continues the first.
 
@@ -317,7 +329,8 @@ class Study:
             if not (problems or self.selection.patterns) and self._add_winners():
                 problems = self._execute(plan_execution(self.selection, self.site, self._say), debug)
             report = self.report()
-        advise_on_toy_data(plan.expansions, report.lines.append)
+        if not plan.missing:  # otherwise this was printed before the runs started
+            advise_on_toy_data(plan.expansions, self._say)
         if IMAGE_COUNT_TABLE in report.tables:
             counts = report.tables[IMAGE_COUNT_TABLE].numbers.values()
             unprepared = dict.fromkeys(count.cell for count in counts if count.commands)
@@ -391,8 +404,13 @@ class Study:
         origin = source.origin if source else ""
         tables = build_tables(selection, results, prepared, origin)
         judged = build_tables(findings, results, prepared, origin)
-        others = warn_of_other_results(selection.expansions, runs, self.site) if runs else set()
         empty = {name for name, table in tables.items() if not table.has_results}
+        checked = {one.table: one for one in selection.expansions}
+        if selection.patterns:  # an empty table is checked in full, because its files may have to be kept
+            checked = {one.table: one for one in selection.requested} | {
+                name: one for name, one in checked.items() if name in empty
+            }
+        others = warn_of_other_results(list(checked.values()), runs, self.site) if runs else set()
         if source and selection.expansions and empty == tables.keys():
             remedy = "use the --profile, PRECISION and commit with which its results were made"
             print_notice(f"{source.name} has no result with the present settings; {remedy}")
@@ -418,7 +436,12 @@ class Study:
     def _read_home(self, findings: Selection) -> tuple[list[NeededRun], Results]:
         """Return the runs of all cells and their results; if the storage fails, only the results that can be read."""
         try:
-            runs = self._list_and_warn([*self.selection.expansions, *findings.expansions])
+            expansions = [*self.selection.expansions, *findings.expansions]
+            if self.selection.patterns:
+                self._list_and_warn(self.selection.requested)
+                runs = list_runs(expansions, self.site.runs)
+            else:
+                runs = self._list_and_warn(expansions)
         except OSError as error:
             print_notice(f"not all runs can be read ({error}); `harness report` completes the tables later")
             return [], self._read_records()
@@ -440,10 +463,10 @@ class Study:
         except OSError:
             return {}
 
-    def _require_runs(self, verb: str) -> None:
+    def _require_runs(self, command: str) -> None:
         if not self.selection.requested:
             raise ConfigError(
-                f"no runs are declared for {', '.join(map(str, self._targets))}, so there is nothing to {verb}"
+                f"no runs are declared for {', '.join(map(str, self._targets))}, so there is nothing to {command}"
             )
 
     def _require_home(self) -> None:

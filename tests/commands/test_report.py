@@ -16,8 +16,9 @@ from harness.config.expand import expand_table
 from harness.core.errors import UserError
 from harness.core.version import VERSION
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.notes import describe_origin, list_warnings
+from harness.reporting.notes import MEANINGS, describe_origin, list_warnings
 from harness.reporting.paper import DEBIAN_PACKAGE, compile_pdf
+from harness.reporting.winners import EXTEND_RANGE
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_version import UNKNOWN_FILES, code_digest
@@ -229,6 +230,32 @@ def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
     assert "figures/my_tau.pdf" in log
     assert "Overfull" not in log
     assert "undefined references" not in log
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("installation", "without_mlflow")
+def test_advice_is_printed_but_never_typeset(
+    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
+    finish(write, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
+    assert str(Study("mine").report()).count(EXTEND_RANGE) == 1
+    monkeypatch.setenv("PATH", "")
+    Study("mine").report(pdf=True)
+    texts = {path.name: path.read_text() for path in tmp_path.rglob("*.tex")}
+    assert texts.keys() >= {"mine.tex", "mine.figure.tex", "paper.tex"}
+    assert not re.search(rf"{EXTEND_RANGE}|harness (run|report|prepare)| --[a-z]", "".join(texts.values()))
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("installation", "without_mlflow")
+def test_the_findings_do_not_repeat_the_warning_of_a_table(write: Callable[..., Record]) -> None:
+    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    write(replicate.encoder, "done")
+    write(replicate.evaluation, "done", results={replicate.test_metric: 90.0}, flags={"grid_edge": True})
+    for targets in (["findings"], ["findings", "5b"]):
+        lines = Study(targets, seeds=1).report().lines
+        assert sum(mentions(line, "table5b", MEANINGS["grid_edge"]) for line in lines) == 1
 
 
 def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -372,14 +372,14 @@ def test_a_faulty_sweep_is_refused_with_its_line_and_replaces_nothing(lines: str
     assert saved.read_text() == f"name: study\nrecipe: {RECIPE}\n"
 
 
-def test_rows_of_a_sweep_that_are_one_run_at_this_profile_are_said_below_it(capsys: Capture) -> None:
+def test_rows_of_a_sweep_that_are_one_run_at_this_profile_get_a_warning(capsys: Capture) -> None:
     assert main(["report", RECIPE, "--grid", "data.views=byol,remove_flip,crop_only"]) == 0
-    assert re.search(r"byol = .*remove.flip", capsys.readouterr().out.rpartition("|")[2])
+    assert re.search(r"byol = .*remove.flip", capsys.readouterr().out.partition("|")[0])
 
 
-def test_rows_of_a_papers_table_that_are_one_run_are_said_below_it(capsys: Capture) -> None:
+def test_rows_of_a_papers_table_that_are_one_run_get_a_warning(capsys: Capture) -> None:
     assert main(["report", "table16"]) == 0
-    assert re.search(r"128 = .*64", capsys.readouterr().out.rpartition("|")[2])
+    assert re.search(r"128 = .*64", capsys.readouterr().out.partition("|")[0])
 
 
 @pytest.mark.soak

@@ -14,7 +14,7 @@ from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.markdown import render_markdown
+from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.reporting.table_files import write_table
@@ -44,7 +44,7 @@ def build(name: str = "5b", state: StateRule = always_done, **modifiers: Any) ->
 
 
 @pytest.mark.usefixtures("own_checkout")
-def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
+def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None:
     study = Study("5b", source=RECORDED)
     frame = study.results().query("metric == @TOP1")
     byol = frame[frame.cell == "byol"]
@@ -55,10 +55,11 @@ def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
     difference = table.differences["byol", TOP1]
     assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
     assert difference.verdict == qualify_verdict(VERDICTS["other sign"], is_one_run=False, is_toy=True)
-    *_, sentence, _, here, published = report.lines
-    assert mentions(
-        sentence, *map(difference.format_value, (difference.ours, low, high)), 69.4, 67.9, difference.verdict
-    )
+    *_, sentence, here, published, _, files, notes = report.lines
+    assert mentions(sentence, *map(difference.format_value, (difference.ours, low, high)), "digits", "+3.1", "ImageNet")
+    assert "table5b.{csv" in files
+    assert notes.endswith("table5b.notes.md")
+    assert mentions(render_notes(table), table.layout.simclr)
     for line in (here, published):
         assert named_cells(table, line) == {"pred_online_beta0", "nopred_ema_beta0", "nopred_online_beta0"}
 
@@ -115,7 +116,7 @@ def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
     difference = table.differences["byol", TOP1]
     assert difference.interval == pytest.approx(tuple(truth))
     assert (difference.is_paired, difference.verdict) == (False, "")
-    assert mentions(table.conclusions[0], difference.describe_seeds("BYOL"), difference.obstacle)
+    assert mentions(table.conclusions["byol", "simclr"], difference.describe_seeds("BYOL"), difference.obstacle)
     assert mentions(difference.describe_seeds("BYOL"), "SimCLR", 1, 2, 3)
     assert not format_difference(difference).endswith("]"), "a remark follows the interval"
     paired = replace(table, differences=build(differences=True).differences)
@@ -127,7 +128,7 @@ def test_a_diverged_seed_is_said_and_counts_as_chance() -> None:
     difference = table.differences["byol", TOP1]
     assert difference.by_seed[1] == pytest.approx(0.1 - SIMCLR[1])
     assert not difference.verdict
-    assert mentions(table.conclusions[0], difference.describe_seeds("BYOL"), difference.obstacle)
+    assert mentions(table.conclusions["byol", "simclr"], difference.describe_seeds("BYOL"), difference.obstacle)
     assert mentions(difference.describe_seeds("BYOL"), "BYOL", 1, 3)
 
 

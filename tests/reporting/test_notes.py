@@ -10,7 +10,7 @@ from importlib.metadata import version
 import pytest
 
 from harness.config.expand import expand_table
-from harness.reporting.notes import MEANINGS, compare_collapses, list_warnings
+from harness.reporting.notes import MEANINGS, UNMEASURED, compare_collapses, list_warnings
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
@@ -86,8 +86,10 @@ def test_the_uniformity_of_projections_never_stands_in_rafts_tables(name: str) -
     assert uniform.values == {1: -0.6}
     assert (align.status, uniform.status, top1.status) == ("complete", "unmeasured", "complete")
     assert not uniform.marks
-    for (line,) in (list_warnings(made), notes_on_missing_results(made)):
-        assert mentions(line, "--redo-changed", "Rand-Baseline-LP")
+    (warning,) = list_warnings(made)
+    (note,) = notes_on_missing_results(made)
+    assert mentions(warning, "--redo-changed", "Rand-Baseline-LP")
+    assert mentions(note, UNMEASURED, "Rand-Baseline-LP")
 
 
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:

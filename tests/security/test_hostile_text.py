@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,8 +18,9 @@ from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, print_line, print_notice
 from harness.reporting.latex import escape_latex
 from harness.reporting.markdown import escape_markdown
-from harness.tracking.results_file import FORMAT_VERSION
+from harness.tracking.results_file import write_results_file
 from tests.support import CHECKOUT
+from tests.support.generated_results import GeneratedResults
 from tests.support.messages import raises_naming
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
@@ -57,9 +58,9 @@ def test_no_line_warning_or_error_has_control_characters(capsys: pytest.CaptureF
 
 def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
     path = own_checkout / "results.json"
-    path.write_text(
-        json.dumps({"form": FORMAT_VERSION, "commit": f"{CLEARS}\nab", "uri": "", "definitions": {}, "runs": {}})
-    )
+    results = GeneratedResults([expand_table("5b", "laptop", seeds=1, cell="byol")])
+    results.records = {key: replace(record, commit=f"{CLEARS}\nab") for key, record in results.records.items()}
+    write_results_file(path, results, results.records, CLEARS)
     assert main(["report", "5b", "--from", str(path)]) == 0
     told = capfd.readouterr()
     written = (own_checkout / "tables/built/laptop-from-results/table5b.notes.md").read_text()
