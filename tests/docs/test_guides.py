@@ -6,6 +6,7 @@ command, and a block of `text` is a part of that command's output, in which `...
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main, parse_arguments
+from harness.study.study import Study
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.tiers import soak_except
@@ -99,6 +101,23 @@ def test_the_sweeps_beside_the_papers_tables_can_be_planned(profile: str) -> Non
     assert len(commands) >= 6
     for command in commands:
         assert main(["plan", *split_command(command), "--profile", profile]) == 0, command
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_the_translated_solo_learn_config_has_the_run_key_of_the_example() -> None:
+    """The page translates solo-learn's current config, and lists the overrides for the example's older commit."""
+    page = (DOCS / "coming-from.md").read_text()
+    Path("solo_byol.yaml").write_text(page.partition("# solo_byol.yaml\n")[2].partition("```")[0])
+    overrides = {name: json.loads(value) for name, value in re.findall(r"--set '?(\w+)=([^\s']+)", page)}
+
+    def run_key(recipe: Path, changes: dict[str, object]) -> str:
+        (run,) = Study(recipe, profile="imagenet", seeds=1, evaluate="none", set=changes).plan().todo
+        return run.key
+
+    example = CHECKOUT / "examples" / "solo_learn" / "byol.yaml"
+    current = {"lr": 1.0, "weight_decay": 1e-5, "std": [0.2470, 0.2435, 0.2616]}
+    assert run_key(Path("solo_byol.yaml"), overrides) == run_key(example, {})
+    assert run_key(Path("solo_byol.yaml"), {}) == run_key(example, current)
 
 
 def test_every_page_that_messages_and_comments_name_exists() -> None:
