@@ -18,7 +18,7 @@ def print_json(value: object) -> int:
 
 
 def text_table(texts: Sequence[str], numbers: Sequence[str]) -> Grid:
-    """Return a table without rows, whose text columns are aligned left and whose number columns are aligned right."""
+    """Return an empty table with left-aligned text columns and right-aligned number columns."""
     table = Grid(box=None, pad_edge=False)
     for name in texts:
         table.add_column(name, no_wrap=True)

@@ -16,10 +16,10 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--from",
         dest="source",
         metavar="FILE|ADDRESS",
-        help="read results from a file of `harness export results` or from an MLflow store, not from HARNESS_HOME",
+        help="read results from an exported file (`harness export results`) or MLflow instead of HARNESS_HOME",
     )
     parser.add_argument("--pdf", action="store_true", help="typeset findings, tables and figures as one PDF file")
-    parser.add_argument("--columns", type=int, choices=(1, 2), default=1, help="of the PDF report (default: 1)")
+    parser.add_argument("--columns", type=int, choices=(1, 2), default=1, help="text columns in the PDF (default: 1)")
     parser.set_defaults(command=report)
 
 

@@ -1,4 +1,4 @@
-"""`harness run`, also called `sweep`, `search` and `evaluate`: execute the missing runs, then write the report."""
+"""`harness run` and its aliases `sweep`, `search` and `evaluate`: start the missing runs, then write the report."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--dry-run", action="store_true", help="only print the runs and their cost, as `plan` does")
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
-    parser.add_argument("--yes", action="store_true", help="with --redo-changed, do not ask first")
-    parser.add_argument("--job", type=Path, metavar="FOLDER", help="run the copy that --submit has made")
+    parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
+    parser.add_argument("--job", type=Path, metavar="FOLDER", help="run a job saved by --submit")
     add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=run, command_name=parser.prog.split()[-1])
 
@@ -47,7 +47,7 @@ def run(
     if job is None:
         return _run_study(_select_study(command_name, arguments), debug, redo_changed, yes)
     if any(value for name, value in arguments.items() if name != "profile"):
-        raise ConfigError("--job: the job has its own targets and modifiers", "leave out the others")
+        raise ConfigError("--job: a saved job already has its targets and options", "remove the other arguments")
     with open_job(job) as saved:
         return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), debug, redo_changed, yes)
 
@@ -74,17 +74,17 @@ def _confirm_redo(yes: bool) -> bool:
 def check_job(
     gpus: dict[str, Any], words: list[str], /, command_name: str, redo_changed: bool, yes: bool, **arguments: Any
 ) -> JobCommand | None:
-    """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables.
+    """Validate a job before submission and print its cost. If all runs have finished, print the tables instead.
 
-    `--redo-changed` retires its runs here, so the job only finds them missing, however often it is requeued.
+    `--redo-changed` retires runs at submission, so a requeued job does not repeat them a second time.
     """
     if arguments.pop("debug"):
-        raise ConfigError("--debug needs a terminal, which a job has not", "leave out --debug or --submit")
+        raise ConfigError("--debug needs a terminal, but a batch job has none", "remove --debug or --submit")
     if arguments.pop("dry_run"):
-        raise ConfigError("--dry-run submits nothing", "leave out --submit, or use `harness plan --gpus N`")
+        raise ConfigError("--dry-run does not submit a job", "remove --submit, or use `harness plan --gpus N`")
     if arguments.pop("job"):  # it was checked when it was first submitted
         if redo_changed:
-            raise ConfigError("--job: its runs were chosen at its submission", "leave out --redo-changed")
+            raise ConfigError("--job: the runs were fixed when the job was submitted", "remove --redo-changed")
         return JobCommand(words)
     study = _select_study(command_name, arguments)
     estimate = study.check(**gpus)
@@ -111,8 +111,8 @@ def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:
     if command_name == "evaluate":
         arguments = name_evaluation_settings(arguments)
         arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
-    if not has_target(arguments):  # nobody should start the runs of all tables by accident
-        raise ConfigError(f"name what to {command_name}", f"`harness {command_name} --help` has an example")
+    if not has_target(arguments):  # avoid running every table by accident
+        raise ConfigError(f"specify what to {command_name}", f"`harness {command_name} --help` has an example")
     study = make_study(arguments, print_line)
     if command_name == "search" and not (
         arguments["over"] or any(experiment.search for experiment in study.experiments)

@@ -1,4 +1,4 @@
-"""Find for each number of an experiment the number of its baseline with which it is compared."""
+"""Match each number of an experiment with its baseline."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ FRAME_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", 
 
 
 def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
-    """Return for each row of an experiment the row of the baseline with which it is compared.
+    """Map each row of an experiment to its baseline row.
 
-    The baseline is a cell, a row, or a word in the ids of several. Then the rest of an id finds the partner: `simclr`
+    The baseline is a cell, a row, or a word in several row ids. Rows are then matched on the rest of the id: `simclr`
     compares `linear_byol_dtd` with `linear_simclr_dtd`, or with the reproduction `linear_simclr_repro_dtd`.
     """
     name = expansion.experiment.baseline
@@ -40,7 +40,7 @@ def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
     word = re.compile(rf"(.*_|)(?:custom\.)?{re.escape(name)}(?:_repro)?(_.*|)")
     matches = filter(None, map(word.fullmatch, rows))
     partners = {}
-    for match in sorted(matches, key=lambda match: len(match[2])):  # the longest rest wins
+    for match in sorted(matches, key=lambda match: len(match[2])):  # the longest suffix wins
         before, after = match.groups()
         for row in rows:
             if row.startswith(before) and row.endswith(after) and not word.fullmatch(row):
@@ -49,9 +49,9 @@ def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
 
 
 def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, CellNumber]) -> list[Difference]:
-    """Return the differences of the scores that are shown: those on the test split, or else on the validation split.
+    """Return the differences in test scores or, if no test scores are shown, in validation scores.
 
-    In a grid, a cell meets the baseline with the same settings, or else the only one that is shown, such as its winner.
+    In a grid, a cell is compared with the baseline cell that has the same settings, or with the only one shown.
     Trials whose test results are never shown are not compared.
     """
     experiment = expansion.experiment
@@ -81,7 +81,7 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
 
 
 def _name_further_evaluation(cell: DeclaredCell) -> str:
-    """Return what tells the columns of evaluations apart whose metrics have the same names."""
+    """Return the name of an additional evaluation, to distinguish columns with the same metric names."""
     return cell.evaluation_name if cell.repeats else ""
 
 
@@ -91,7 +91,7 @@ def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:
 
 
 def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:
-    """Return a frame with each seed's difference from the baseline, and that of all seeds with its interval."""
+    """Add columns for each seed's difference from the baseline, and for the mean difference and its interval."""
     differences = {}
     for expansion in expansions:
         if expansion.experiment.baseline:

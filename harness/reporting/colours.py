@@ -6,7 +6,7 @@ import re
 import zlib
 
 GREY = "#808080"
-# Most are Okabe and Ito's, which colour-blind readers can tell apart. All can be seen on white and on black.
+# Mostly the colour-blind-safe Okabe-Ito palette. All colours are visible on white and on black.
 METHOD_COLOURS = {
     "BYOL": "#0072b2",
     "SimCLR": "#d55e00",
@@ -28,8 +28,8 @@ EXAMPLE_COLOURS = {
 def choose_colour(name: str) -> str:
     """Return the colour of a method as `#rrggbb`, given the name that tables show, such as `SimCLR (repro)`.
 
-    What follows a comma, a colon or an opening bracket does not count, so `BYOL, τ base 0.9` is BYOL. The colour
-    depends on nothing but the name; two unknown names may therefore share one, and need different markers or dashes.
+    Anything after a comma, colon or opening parenthesis is ignored, so `BYOL, τ base 0.9` is BYOL. The colour depends
+    only on the name, so two unknown methods may share a colour and need different markers or line styles.
     """
     method = re.split(r"[,:(]", name)[0].strip()
     known = METHOD_COLOURS | EXAMPLE_COLOURS

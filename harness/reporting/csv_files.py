@@ -1,4 +1,4 @@
-"""Render a table as CSV, with the rows and headings of its other formats, and its details as another CSV file."""
+"""Render a table as CSV, and its per-seed details as a second CSV file."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _FORMULA_STARTS = ("=", "+", "-", "@")
 
 
 def render_csv(table: Table) -> str:
-    """Return a table whose numbers need no parsing: what is printed beside one has a column of its own, if any has."""
+    """Return the table as CSV. The ± values, intervals and marks get separate columns, so numbers need no parsing."""
     labels, numbers = list_columns(table)
     columns = []
     for column in labels:
@@ -37,7 +37,7 @@ def render_csv(table: Table) -> str:
 
 
 def _spread_fields(column: Column, rows: Sequence[Fields]) -> list[list[object]]:
-    """Return a heading with its values for each name of a field; the field without a name is the column itself."""
+    """Return one CSV column (heading and values) per field. The unnamed field holds the main value."""
     columns = []
     for name in ("", "±", "low", "high", "signs", "text"):
         values = [fields.get(name) for fields in rows]
@@ -79,7 +79,7 @@ def _split_published(number: CellNumber) -> Fields:
 
 
 def render_details(table: Table) -> str:
-    """Return a row for each number, which ends with the value of each seed and with the settings that vary."""
+    """Return one row per number, including the per-seed values and the settings that vary between cells."""
     names = table.layout.cell_names()
     seeds = sorted({seed for number in table.numbers.values() for seed in number.values})
     settings = table.varied_settings
@@ -138,7 +138,7 @@ def _join_rows(rows: Iterable[Sequence[object]]) -> str:
 
 
 def _format_field(value: object) -> object:
-    """Keep twelve significant digits, because further ones are noise, and keep a spreadsheet from executing a text."""
+    """Round floats to twelve significant digits, and escape strings that a spreadsheet would treat as formulas."""
     if isinstance(value, float):
         return float(f"{round(value, 12):.12g}") + 0.0  # adding 0.0 turns -0.0 into 0.0
     if isinstance(value, str):

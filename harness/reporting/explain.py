@@ -30,7 +30,7 @@ RECORD_FACTS = ("caveats", "selection", "commit", "code", "inputs", "output", "e
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, without test results that its table hides."""
     whole = expansion
-    # only all its rivals tell whether the cell has won; an imported encoder may be one of several snapshots
+    # finding the best cell requires all candidates, including other snapshots of an imported encoder
     if expansion.experiment.varied or expansion.declared[cell].imported:
         whole = limit_seeds(expand_experiment(expansion.experiment, expansion.profile), results)
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
@@ -51,7 +51,7 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
 
 
 def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:
-    """Return the marks of a seed as a whole; with five classes or fewer, its trivial top-5 accuracy is none."""
+    """Return a seed's marks over all metrics, ignoring top-5 accuracy if there are five classes or fewer."""
     classes = dataset_facts(replicate.evaluation.data.dataset).classes
     metrics = [NO_METRIC]
     for name in list_reported_metrics([replicate], results):
@@ -62,7 +62,7 @@ def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:
 
 
 def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any]:
-    """Return where a run is, and all that its record says."""
+    """Return a run's location and the contents of its record."""
     folder = results.folder(key)
     place = {"key": key, "folder": str(folder) if folder else None}
     record = results.record(key)
@@ -79,7 +79,7 @@ def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any
 
 def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
     """Yield the result of `explain_cell` as lines of text: the results, the common specs, and each seed's runs."""
-    yield f"{explained['cell']} at profile {explained['profile']}"
+    yield f"{explained['cell']} with the {explained['profile']} profile"
     for seed in explained["seeds"]:
         *_, last = seed["runs"].values()
         numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
@@ -87,7 +87,7 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
     for part in ("encoder", "evaluation"):
         if part in explained:
             yield ""
-            yield f"{part} (of the first seed)"
+            yield f"{part} (first seed)"
             yield from format_tree(explained[part], 1)
     for seed in explained["seeds"]:
         yield ""
@@ -99,7 +99,7 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
 
 
 def format_tree(value: dict[str, Any], depth: int) -> Iterator[str]:
-    """Yield a line for each value of nested data; lines are indented below the name to which they belong."""
+    """Yield nested data as indented lines, one per value."""
     indent = "  " * depth
     for name, item in value.items():
         if isinstance(item, dict):

@@ -1,4 +1,4 @@
-"""Judge the papers' findings by our results, and write them as one table; docs/protocol.md explains the rules."""
+"""Check the papers' findings against our results, and write them as a table. See docs/protocol.md for the rules."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ CSV_COLUMNS = (
     *("cells", "metric"),
 )
 LEGEND = (
-    "Findings claim a positive difference, or a match; accuracies are in points, and seeds are paired. A verdict "
-    "describes our numbers: their interval has the published sign, has the other, or includes zero. A match is close "
-    "within a point, and otherwise different, unless the interval includes zero. One run: from one pretraining, so "
-    "possibly chance. Stand-in: on data that only stands in for the paper's. Findings name the papers' settings, "
-    "which a profile may replace. Sections and tables are those of Grill et al. 2020 (arXiv 2006.07733v3), and with "
-    "an R those of Shi et al. 2020 (arXiv 2011.10944)."
+    "Differences in accuracy are in percentage points, with paired seeds. Same or opposite direction: the sign of our "
+    "difference compared with the paper's. Inconclusive: our confidence interval (CI) includes zero. A claimed match "
+    "is close if within one point, and otherwise different or inconclusive. Single run: based on one pretraining run, "
+    "so possibly due to chance. Toy data: digits or synthetic images. Findings are stated with the papers' settings, "
+    "which a profile may change. Section and table numbers refer to Grill et al. 2020 (arXiv 2006.07733v3) or, with "
+    "the prefix R, to Shi et al. 2020 (arXiv 2011.10944)."
 )
 
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """A statement of a paper about cells of its tables; tables/findings.yaml explains the fields."""
+    """A paper's claim about cells in its tables. See tables/findings.yaml for the fields."""
 
     text: str
     section: str
@@ -65,7 +65,7 @@ class Finding:
 
     @property
     def is_valid(self) -> bool:
-        """Return whether it has exactly one of the forms."""
+        """Return whether the finding has exactly one of the supported forms."""
         if self.collapses or self.learns:
             return len(self.cells) == 1
         if self.by_more_than:
@@ -82,7 +82,7 @@ class FindingsFile:
 
 @dataclass(frozen=True, kw_only=True)
 class Judgement:
-    """A finding with our evidence: a difference, or else how many seeds have collapsed."""
+    """A finding with our evidence: either a difference or the number of collapsed seeds."""
 
     finding: Finding
     metric: str
@@ -140,9 +140,9 @@ def _judge_difference(judgement: Judgement, numbers: Sequence[CellNumber], table
     if difference.ours is None:
         verdict = judgement.verdict
     elif any(set(finding.cells[:2]) <= set(equal) for equal in table.same_condition_cells):
-        verdict = "no verdict from cells that are equal at this profile"
+        verdict = "no verdict (the cells are equivalent with this profile)"
     elif difference.obstacle:
-        verdict = f"no verdict {difference.obstacle}"
+        verdict = f"no verdict ({difference.obstacle})"
     elif finding.matches:
         words = Verdict(difference.ours, *difference.ends).name
         verdict = qualify_verdict(words, difference.is_one_run, numbers[0].is_toy)
@@ -152,7 +152,7 @@ def _judge_difference(judgement: Judgement, numbers: Sequence[CellNumber], table
 
 
 def _subtract_cells(first: CellNumber, second: CellNumber) -> CellNumber:
-    """Return the difference of two cells as a number of its own, which can be compared with another difference."""
+    """Return the difference of two cells as a `CellNumber`, so that it can be compared with another difference."""
     difference = Difference(first, second)
     values = difference.by_seed
     return replace(
@@ -165,16 +165,16 @@ def _subtract_cells(first: CellNumber, second: CellNumber) -> CellNumber:
 
 
 def _judge_collapse(judgement: Judgement, number: CellNumber) -> Judgement:
-    """Judge by the diagnosis of the pretrainings, which needs no interval: all seeds must agree."""
+    """Judge a finding about collapse. All seeds must agree; no confidence interval is used."""
     judgement = replace(judgement, collapsed=number.collapsed)
     if number.status != "complete":
-        return replace(judgement, verdict="no verdict with missing or diverged seeds")
+        return replace(judgement, verdict="no verdict (missing or diverged seeds)")
     if 0 < number.collapsed < number.seeds:
         words = "seeds disagree"
     elif bool(number.collapsed) == bool(judgement.finding.collapses):
         words = "same outcome"
     else:
-        words = "other outcome"
+        words = "opposite outcome"
     return replace(judgement, verdict=qualify_verdict(words, number.seeds == 1, number.is_toy))
 
 
@@ -192,7 +192,7 @@ def write_findings(judgements: Sequence[Judgement], profile: str, folder: Path) 
 
 def caption_findings(profile: str) -> str:
     description = read_profile(profile)[0].description
-    return f"The papers' findings, and ours at the profile {profile}: {description}."
+    return f"The papers' findings compared with our results ({profile} profile: {description})."
 
 
 def number_in_paper(name: str) -> str:
@@ -256,7 +256,7 @@ def render_findings_markdown(judgements: Sequence[Judgement], profile: str) -> s
 
 
 def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:
-    """Return a float that is scaled to the page; set at the width of a narrow one, it would be longer than that."""
+    """Return a float that is scaled to the text width, because wrapping it would overflow a narrow page."""
     lines = [
         r"% Needs \usepackage{booktabs,graphicx,tabularx}.",
         r"\begin{table*}[tp]",

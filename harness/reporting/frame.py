@@ -1,4 +1,4 @@
-"""The results of an experiment as one pandas frame, from which tables, comparisons and winners all come."""
+"""Collect an experiment's results in a pandas DataFrame, from which tables, comparisons and best cells are derived."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from harness.tracking.results import Results, list_scores
 if TYPE_CHECKING:
     import pandas as pd
 
-PRETRAIN_METRIC_PREFIX = "pretrain."  # of the metrics that the pretraining itself reports, such as its alignment
-# the reasons not to take a number at face value; tables have signs for the first two, and their notes explain all
+PRETRAIN_METRIC_PREFIX = "pretrain."  # metrics logged during pretraining, such as alignment
+# caveats on a number; tables have symbols for the first two, and the notes explain all of them
 MARK_COLUMNS = ("collapsed", "diverged", "not_finite", "trivial", "grid_edge")
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
 CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
-NO_METRIC = ""  # its rows have only the marks of the runs themselves
+NO_METRIC = ""  # placeholder for marks that apply to a whole run
 
 MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
 
@@ -42,10 +42,10 @@ def tabulate_results(
 ) -> pd.DataFrame:
     """Return a row for each cell, seed and metric, without the test results that the experiment does not show.
 
-    `metrics` names those of each cell; by default, a cell has all that its runs have reported. Its main metric is
-    always there, with NaN as long as it is missing.
+    `metrics` lists the metrics per cell, and defaults to all reported metrics. A cell's main metric is always
+    included, as NaN if it is missing.
     """
-    import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+    import pandas as pd  # noqa: PLC0415  # slow to import
 
     seeds_by_cell = defaultdict[str, list[CellReplicate]](list)
     for replicate in expansion.replicates:
@@ -134,8 +134,8 @@ def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:
 
 
 def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
-    """Return a row for each value that the pretraining of a cell and seed has reported, unless it is outdated."""
-    import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+    """Return one row per value logged during pretraining, skipping outdated runs."""
+    import pandas as pd  # noqa: PLC0415  # slow to import
 
     rows = []
     for replicate in expansion.replicates:
@@ -151,8 +151,8 @@ def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
 
 
 def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results) -> pd.DataFrame:
-    """Join the frames of experiments, with a column for each setting; pandas can group tuples, but no lists."""
-    import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+    """Concatenate the experiments' results, with a column per setting. Lists become tuples, which pandas can group."""
+    import pandas as pd  # noqa: PLC0415  # slow to import
 
     frames = []
     for expansion in expansions:
@@ -169,7 +169,7 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
 def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
     """Return the `Metric.merit` of each cell's mean validation score, once every seed has one; higher is better.
 
-    A trial that was stopped early has lost, and scores minus infinity. So has a cell with a diverged seed, if its
+    A trial that was stopped early scores minus infinity. So does a cell with a diverged seed, if its
     metric has no chance level.
     """
     metrics = {replicate.cell: replicate.validation_metric for replicate in expansion.replicates}
@@ -185,10 +185,10 @@ def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, floa
 
 
 def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:
-    """Return the cells whose test results are not shown, because a choice by them would make the result too good.
+    """Return the cells whose test results are hidden, to prevent model selection on the test split.
 
-    Each row shows only its winner: the combination with the best validation score, once all have one. The snapshots
-    of one run compete in the same way.
+    Each row shows only the combination with the best validation score, once all combinations have finished. The same
+    rule applies to the snapshots of a run.
     """
     experiment = expansion.experiment
     if experiment.test == "none":

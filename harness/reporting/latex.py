@@ -1,4 +1,4 @@
-"""Render a table as a booktabs float that a person can edit, and its numbers as macros for sentences."""
+"""Render a table as an editable booktabs float, and its numbers as macros for use in running text."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a p
 CITE_MACROS = Path(__file__).parent / "templates" / "cite.tex"
 NUMBER_MACROS = Path(__file__).parent / "templates" / "table_numbers.tex"
 KEY_PREFIX = "harness:"
-PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows continues in another
+PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows is split
 HEADING_LINE = 11  # characters; a longer heading is broken into lines, unless its column is as wide
 
 
@@ -47,7 +47,9 @@ def render_latex(table: Table) -> str:
     length = len(labels[0].entries)
     label = f"tab:{table.layout.table}-ours" if table.in_papers_shape else f"tab:{table.layout.table}"
     environment = "table*" if table.shape.wide else "table"
-    lines = [f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox acts only on a table wider than the text."]
+    lines = [
+        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox only shrinks tables that are wider than the text."
+    ]
     for first in range(0, length, PAGE_ROWS):
         lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
         if first == 0:
@@ -75,10 +77,10 @@ def _cut_page(columns: Sequence[Column], first: int) -> list[Column]:
 
 
 def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list[str]:
-    """Return the lines of a tabular, whose source has its columns below each other."""
+    """Return the lines of a tabular environment, with the columns aligned in the source."""
     first = labels[0].entries
     has_groups = any(entry.repeated for entry in first)
-    # as in the papers, the name of a group of rows is a line above them, which leaves more room for the numbers
+    # as in the papers, a row group's title gets a separate line, which leaves more room for the numbers
     has_titles = has_groups and len(labels) > 1 and all(entry.text[:1].isalpha() for entry in first)
     columns = [*labels[1:], *numbers] if has_titles else [*labels, *numbers]
 
@@ -104,7 +106,7 @@ def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list
 
 
 def _choose_alignment(column: Column) -> str:
-    """Centre check marks, and set whole numbers flush right; other numbers may be followed by a ± or a sign."""
+    """Centre check marks and right-align integers. Other numbers are left-aligned, because ± or a mark may follow."""
     texts = {entry.text for entry in column.entries} - {"", MISSING_TEXT}
     if texts == {"✓"}:
         return "c"
@@ -141,7 +143,7 @@ def _render_heading(column: Column, alignment: str) -> str:
 
 
 def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
-    """Return the rows above the last row of headings, in which neighbours share what they have in common."""
+    """Return the upper header rows, in which adjacent columns share a common heading."""
     lines = []
     for level in range(1, max(len(column.headings) for column in columns)):
         cells = []
@@ -175,11 +177,10 @@ def _render_legend(table: Table) -> list[str]:
 
 
 def render_number_macros(table: Table) -> str:
-    """Return a file after which `\\harnessnumber{5b}{byol}{top1}` prints a bare number, for a sentence.
+    """Return LaTeX definitions with which `\\harnessnumber{5b}{byol}{top1}` prints a number in running text.
 
-    `\\harnessmarks` prints its marks, but not its verdict; LaTeX warns of marks that are printed nowhere. A metric is
-    named without its evaluation, unless a cell has two metrics of that name. The half range is given even where it is
-    too small for the table.
+    `\\harnessmarks` prints the number's marks (except the verdict), and LaTeX warns if they are never printed. Metric
+    names omit the evaluation prefix unless this is ambiguous. The half-range is defined even if the table omits it.
     """
     layout = table.layout
     lines = [f"% {escape_latex(table.caption)}", NUMBER_MACROS.read_text(encoding="ascii").rstrip()]
@@ -213,7 +214,7 @@ def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, l
 
 
 def _define_macro(table: Table, macro: str, address: Sequence[str], texts: Sequence[str]) -> Iterator[str]:
-    """Yield a definition for the cell with which `address` begins, and again for each name under which it has won."""
+    """Yield a definition for the cell in `address`, and for each of the cell's aliases, such as `best`."""
     cell, *metric = address
     aliases = [name for name, winner in table.layout.winners.items() if winner == cell and name not in table.cells]
     escaped = [escape_latex(text or MISSING_TEXT) for text in texts]
@@ -263,7 +264,7 @@ def cite_works(keys: Sequence[str], citing: str) -> str:
     works = name_cited_works()
     if unknown := [key for key in keys if key not in works]:
         remedy = f"add an entry {KEY_PREFIX}{unknown[0]} to tables/references.bib"
-        raise ConfigError(f"{citing} cites '{unknown[0]}', which references.bib lacks", remedy)
+        raise ConfigError(f"{citing} cites '{unknown[0]}', which is not in references.bib", remedy)
     names = escape_latex("; ".join(works[key] for key in keys)).replace("al. ", "al.\\ ")
     return f"\\harnesscite{{{join_keys(keys)}}}{{{names}}}"
 
@@ -357,7 +358,7 @@ def escape_latex(text: str) -> str:
 
 
 def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
-    """Undo the escaping of the texts that a person has typed as LaTeX, wherever they stand."""
+    """Undo the escaping of every string that the user wrote as raw LaTeX."""
     if not raw_texts:
         return latex
     originals = {escape_latex(text): text for text in raw_texts}

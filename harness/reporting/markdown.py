@@ -11,7 +11,7 @@ from harness.reporting.notes import note_sections
 from harness.reporting.table import Table
 from harness.reporting.text_table import Column, Entry, legend_lines, list_columns, split_at_point
 
-# Characters that would end a cell, or begin a formula, code, emphasis or a link. Those that are harmless, as in
+# Characters that would end a cell, or begin a formula, code, emphasis or a link. Harmless uses, as in
 # `tau_base` or `[64, 32]`, are not escaped, because the terminal shows the same text.
 _MARKUP = re.compile(r"[|$*`~]|\\(?![^\W_])|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
 _COMMAND = re.compile(r"(`harness [\w -]+`)")  # the notes show a command as code
@@ -31,7 +31,7 @@ def render_markdown(table: Table) -> str:
 
 
 def _cite_quoted_numbers(table: Table) -> Iterator[str]:
-    """Yield where the numbers among ours are from; beside the paper's, the notes say so, and the terminal is spared."""
+    """Yield the sources of numbers quoted in our columns. The side-by-side view has its source in the notes."""
     layout = table.layout
     if not (table.in_papers_shape and layout.source):
         return
@@ -80,7 +80,7 @@ def render_notes(table: Table) -> str:
 
 
 def _escape_block(text: str) -> str:
-    """Escape a text that begins a line, where it could also begin a heading, a list, a quotation or a link's target."""
+    """Escape text at the start of a line, where it could also be parsed as a heading, list, quote or link target."""
     escaped = ""
     for part in _COMMAND.split(text):
         escaped += part if _COMMAND.fullmatch(part) else escape_markdown(part)
@@ -88,6 +88,6 @@ def _escape_block(text: str) -> str:
 
 
 def escape_markdown(text: str) -> str:
-    """Escape a text so that Markdown shows it as it is, and never as HTML, a link or a formula."""
+    """Escape text so that Markdown shows it literally, and never as HTML, a link or a formula."""
     text = re.sub(r"&(?=#?\w+;)", "&amp;", escape_controls(text))
     return _MARKUP.sub(r"\\\g<0>", re.sub(r"<(?=\S)", "&lt;", text))

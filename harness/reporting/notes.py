@@ -1,4 +1,4 @@
-"""Say what has no room in a table: its notes, and the warnings and collapses that commands print below it."""
+"""Write the notes on a table, and the warnings and the collapse summary that are printed with it."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 MISPRINTS_HEADING = "Inconsistencies within the paper"
 MEANINGS = {
     "collapsed": "Collapsed",
-    "diverged": "Diverged; such a seed counts as chance level in an accuracy, and is left out of other means",
-    "not_finite": "NaN or infinite; such a seed counts as failed",
-    "trivial": "No better than an answer that ignores the image",
-    "grid_edge": "The evaluation has a grid of its own, such as learning rates for the probe, and chose its edge",
+    "diverged": "Diverged (counted as chance level for accuracies, and excluded from other means)",
+    "not_finite": "NaN or infinite (counted as a failed seed)",
+    "trivial": "No better than a prediction that ignores the image",
+    "grid_edge": "The best evaluation hyperparameter is the smallest or largest value tried",
 }
 UNMEASURED = "Uniformity is omitted for runs from version 0.4, which measured it on projections, not on encoder outputs"
 ADVICE = {  # appended to warnings, and never written to LaTeX
     UNMEASURED: "To retrain these runs, add --redo-changed to harness run.",
     MEANINGS["grid_edge"]: "Consider extending the grid (e.g. evaluate.learning_rates).",
 }
-PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper prints no spread, so its accuracy has to tell of a collapse
+PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper reports no output std, so collapse is inferred from accuracy
 MOST_WARNED_ROWS = 3
 
 
 def note_sections(table: Table) -> dict[str, list[str]]:
-    """Return the sentences of the notes by their heading; headings without sentences are left out.
+    """Return the notes grouped by heading, omitting empty sections.
 
-    What concerns our numbers comes first. The paper's own misprints, which change none of our numbers, come last.
+    Notes on our numbers come first. Inconsistencies in the paper, which do not affect our numbers, come last.
     """
     sections = {
-        "How our numbers were made": [
+        "Experimental setup": [
             *_describe_setup(table),
             *_describe_replaced_settings(table),
             *_describe_equal_cells(table),
@@ -79,9 +79,9 @@ def _name_commit(commit: str, version: str) -> str:
 
 
 def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
-    """Return what the table does not show although it may change a conclusion, of some cells or by default of all.
+    """Return problems that could change a conclusion but are not visible in the table, for `of_cells` or all cells.
 
-    A collapse of all seeds outweighs the rest.
+    The marks and settings of a cell are not reported if all its seeds collapsed or diverged.
     """
     shown = [number for number in table.numbers.values() if not of_cells or number.cell in of_cells]
     numbers = [number for number in shown if number.collapsed + number.diverged < number.seeds_known]
@@ -92,14 +92,14 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
         names_by_problem["Computed by code that has changed since"] = name_cells(changed)
     names_by_problem[UNMEASURED] = name_cells([number.cell for number in shown if number.status == "unmeasured"])
     scores = _name_numbers(table)
-    for mark in ("not_finite", "trivial"):  # these hold for one score of a cell, and not for its others
+    for mark in ("not_finite", "trivial"):  # these marks apply to a single metric, not to the whole cell
         marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
         names_by_problem[MEANINGS[mark]] = [name for place, name in scores.items() if place in marked]
     at_edge = {number.cell for number in numbers if "grid_edge" in number.marks}
     names_by_problem[MEANINGS["grid_edge"]] = name_cells(at_edge.difference(table.untrained_probes))
     measured = {number.cell for number in numbers if number.values}
     replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
-    names_by_problem["Other settings than published, which the notes name"] = name_cells(replaced)
+    names_by_problem["Settings differ from the paper's (see the notes)"] = name_cells(replaced)
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
     for problem, names in names_by_problem.items():
@@ -111,7 +111,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
 
 
 def compare_collapses(table: Table) -> list[str]:
-    """Return which rows collapse, here and in the paper, if that is what a table is about."""
+    """List the rows that collapsed in our runs and in the paper, if the table is about collapse."""
     numbers = [number for number in table.expected_numbers if number.paper]
     measured = [number for number in numbers if number.values]
     if not (table.layout.shows_collapse and measured):
@@ -120,9 +120,9 @@ def compare_collapses(table: Table) -> list[str]:
     collapsed = [_count_seeds(names[number.cell], number, "collapsed") for number in measured if number.collapsed]
     here = "; ".join(collapsed) or "none"
     if len(measured) < len(numbers):
-        here += f" (so far, {len(measured)} of {len(numbers)} rows)"
+        here += f" ({len(measured)} of {len(numbers)} rows finished)"
     published = [names[one.cell] for one in numbers if one.paper and one.paper.mean < PUBLISHED_COLLAPSE_BELOW]
-    return [f"Collapsed here:         {here}", f"Collapsed in the paper: {'; '.join(published) or 'none'}"]
+    return [f"Collapsed in our runs:  {here}", f"Collapsed in the paper: {'; '.join(published) or 'none'}"]
 
 
 def _count_seeds(name: str, number: CellNumber, mark: str) -> str:
@@ -132,7 +132,7 @@ def _count_seeds(name: str, number: CellNumber, mark: str) -> str:
 
 
 def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
-    """Return a name for each number: that of its cell, and its metric if the cell has several scores."""
+    """Name each number after its cell, adding the metric if the cell has several scores."""
     cell_names = table.layout.cell_names()
     scores = [(cell, metric) for cell, metric in table.numbers if not table.layout.is_diagnostic(metric)]
     counts = Counter(cell for cell, _ in scores)
@@ -146,24 +146,24 @@ def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
 
 def _describe_setup(table: Table) -> Iterator[str]:
     layout = table.layout
-    yield f"Profile {table.profile_text}."
+    yield f"Profile: {table.profile_text}."
     if table.origin:
         yield describe_origin(table)
     if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
-        yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
+        yield "Test results are shown only for each method's best validation score, once all its cells have finished."
     if layout.table == IMAGE_COUNT_TABLE:
-        synthetic = "small generated stand-ins in each dataset's original layout"
-        yield f"Our numbers count {synthetic if table.is_toy else 'the datasets prepared here'}."
+        synthetic = "small synthetic datasets with the file layout of the originals"
+        yield f"Our numbers describe {synthetic if table.is_toy else 'the datasets prepared here'}."
     elif table.is_toy and layout.shows_paper:
-        yield "Our numbers come from small runs on stand-in data; do not expect the paper's numbers or their order."
+        yield "Our numbers come from small runs on toy data. Neither the values nor the ranking need match the paper."
     if layout.table == AUGMENTATION_TABLE:
-        yield "Our values are those of BYOL's pretraining at this profile."
+        yield "Our values are the settings for BYOL pretraining with this profile."
     if any(number.status == "quoted" and number.paper for number in table.numbers.values()):
         yield "Our value is blank where the paper quotes other work or where there is no training to measure."
     if table.used_for_tuning:
-        yield "The settings of this profile were tuned on this table."
+        yield "This profile's hyperparameters were tuned on this table."
     elif table.tuned_on == () and layout.has_paper:
-        yield "The settings of this profile are untuned."
+        yield "This profile's hyperparameters have not been tuned."
 
 
 def _describe_replaced_settings(table: Table) -> Iterator[str]:
@@ -173,16 +173,16 @@ def _describe_replaced_settings(table: Table) -> Iterator[str]:
             settings = ", ".join(f"{setting} {value}" for setting, value in replaced.items())
             cells_by_settings[settings].append(cell)
     for settings, cells in cells_by_settings.items():
-        yield f"Other settings than published ({settings}): {'; '.join(table.layout.short_names(cells))}."
+        yield f"Settings differ from the paper's ({settings}): {'; '.join(table.layout.short_names(cells))}."
 
 
 def _describe_equal_cells(table: Table) -> Iterator[str]:
-    """Yield the cells that share a run at this profile, and those that differ only in settings without effect."""
+    """Yield notes on cells that share a run, or that differ only in settings that have no effect."""
     separate = [cells for cells in table.same_condition_cells if cells not in table.same_run_cells]
     for equation in _write_equations(table.layout, table.same_run_cells):
-        yield f"Same run at this profile: {equation}."
+        yield f"With this profile, these cells share one run: {equation}."
     for equation in _write_equations(table.layout, separate):
-        yield f"Same condition at this profile, in separate runs: {equation}."
+        yield f"With this profile, these cells are separate runs with equivalent settings: {equation}."
 
 
 def _write_equations(layout: TableLayout, equal_cells: Sequence[Sequence[str]]) -> Iterator[str]:
@@ -205,7 +205,7 @@ def _write_equations(layout: TableLayout, equal_cells: Sequence[Sequence[str]]) 
 
 
 def _describe_encoders(table: Table) -> Iterator[str]:
-    """Yield the imported encoders, each caveat of the runs with the cells that have it, and the untrained encoder."""
+    """Yield notes on imported encoders, the runs' caveats, and the untrained encoder's scores."""
     imported = [cell for cell in table.imported_cells if not is_before_training(cell)]
     for name in table.layout.name_encoders(imported):
         yield f"{name} is an imported encoder, not trained by this harness."
@@ -218,7 +218,7 @@ def _describe_encoders(table: Table) -> Iterator[str]:
         yield f"{'; '.join(names)}: {escape_controls(caveat)}."
     if known := [number for number in table.untrained.values() if number.ours is not None]:
         scores = ", ".join(f"{get_metric(number.metric).title} {format_our_number(number)}" for number in known)
-        yield f"The untrained encoder has {scores}."
+        yield f"The untrained encoder scores {scores}."
 
 
 def _describe_seeds(table: Table) -> Iterator[str]:
@@ -248,7 +248,7 @@ def _describe_marks(table: Table) -> Iterator[str]:
 
 
 def _describe_missing(table: Table) -> Iterator[str]:
-    """Yield a line for each reason why numbers are missing; it names a cell's metrics only if others are complete."""
+    """Yield one line per reason for missing numbers. Metrics are named only if the reason affects part of a cell."""
     names = table.layout.cell_names()
     metric_counts = Counter(number.cell for number in table.expected_numbers)
     lacking: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
@@ -272,17 +272,17 @@ def _describe_status(number: CellNumber) -> str:
         return f"Data not prepared here{commands}"
     status = f"{number.status.capitalize()}, {number.seeds} of {number.seeds_required} seeds finished"
     if number.status == "outdated" and number.metric in CLASSIFIER_SCORES:
-        status += "; results are left out, because their dataset has changed or their test split was not recorded"
-        status += "; `harness run` renews them, but a run without a saved classifier has to be retired first"
+        status += "; results are omitted because their dataset has changed or their test split was not recorded"
+        status += "; `harness run` updates them, but a run without a saved classifier must be retired first"
     elif number.status == "outdated":
-        status += "; results are left out, because their encoder or dataset has changed or is gone"
+        status += "; results are omitted because their encoder or dataset has changed or was deleted"
     if commands:
         status += f"; data not prepared here{commands}"
     return status
 
 
 def _describe_differences(table: Table) -> Iterator[str]:
-    """Yield the conclusions, or else the differences in which a seed is missing, has diverged or has no partner."""
+    """Yield the conclusions or, if there are none, the comparisons with a missing, diverged or unpaired seed."""
     yield from table.conclusions.values()
     if table.conclusions and table.simclr_variant:
         yield f"SimCLR here is {table.simclr_variant}."
@@ -296,18 +296,18 @@ def _describe_differences(table: Table) -> Iterator[str]:
 
 
 def _describe_verdicts(table: Table) -> Iterator[str]:
-    """Yield how many numbers are close to the paper's, and the difference and interval of each other one."""
+    """Yield how many numbers are close to the paper's, then the difference and interval for the rest."""
     if table.layout.shows_paper:
         yield f"Paper: {table.layout.source}."
     verdicts = {place: number.verdict for place, number in table.numbers.items() if number.verdict}
     if not verdicts:
         return
     close = sum(verdict.name == "close" for verdict in verdicts.values())
-    yield f"Within a point of the published number: {close} of {len(verdicts)} compared."
+    yield f"Within one point of the published number: {close} of {len(verdicts)} compared."
     names = _name_numbers(table)
-    for kind, title in (("different", "Different"), ("includes zero", "Further away, but within the noise")):
+    for kind, title in (("different", "Different"), ("inconclusive", "Further away, but within seed noise")):
         listed = [f"{names[place]} ({verdict.detail})" for place, verdict in verdicts.items() if verdict.name == kind]
         if listed:
             yield f"{title}: {'; '.join(listed)}."
     if any(table.numbers[place].seeds == 1 for place in verdicts):
-        yield f"A single run is assumed to have the paper's spread, ± {MAX_HIDDEN_HALF_RANGE} if it prints none."
+        yield f"Single runs are assumed to vary as much as the paper's (± {MAX_HIDDEN_HALF_RANGE} if not reported)."

@@ -22,7 +22,7 @@ from harness.reporting.latex import BIBLIOGRAPHY_FILE, escape_latex, read_biblio
 from harness.reporting.table import Table
 
 TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"
-# the files that depend on the results; those of an earlier call must not outlast it
+# files that depend on the results, and are deleted before each new report
 GENERATED_FILES = ("paper.pdf", "paper.log", "findings.tex", "tables/*.tex", "figures/*.tex", "figures/*.pdf")
 PDFLATEX = ("pdflatex", "-no-shell-escape", "-interaction=nonstopmode", "-halt-on-error", "-file-line-error")
 DEBIAN_PACKAGE = "texlive-latex-recommended"
@@ -48,7 +48,7 @@ class Paper:
 
 
 def write_sources(paper: Paper, folder: Path) -> Path:
-    """Write the main file with all that it reads, and return its path."""
+    """Write the main LaTeX file and all files that it includes, and return its path."""
     files = {BIBLIOGRAPHY_FILE: read_bibliography().encode()}
     if paper.judgements:
         files["findings.tex"] = render_findings_latex(paper.judgements, paper.profile).encode()
@@ -86,7 +86,7 @@ def write_sources(paper: Paper, folder: Path) -> Path:
 
 
 def _input_float(kind: str, name: str, file: str, further: Iterator[int]) -> str:
-    """Return the line that reads a table or figure; one that the papers lack takes the next number of `further`."""
+    """Return the line that includes a table or figure. Floats that are not in the papers are numbered by `further`."""
     number = number_in_paper(name) or f"S{next(further)}"
     return rf"\renewcommand{{\the{kind}}}{{{number}}}\input{{{file}}}"
 
@@ -121,7 +121,7 @@ def _run_program(command: Sequence[str], folder: Path, source: Path) -> None:
         done = subprocess.run(
             command,
             cwd=folder,
-            env={**os.environ, "max_print_line": "1000"},  # TeX would break its messages after 79 letters
+            env={**os.environ, "max_print_line": "1000"},  # TeX would break its messages after 79 characters
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=TIMEOUT_SECONDS,
@@ -138,7 +138,7 @@ def _run_program(command: Sequence[str], folder: Path, source: Path) -> None:
     output = done.stdout.decode(errors="replace")
     if missing := re.search(r"File `(\S+\.(?:sty|cls))' not found|open style file (\S+)", output):
         raise UserError(
-            f"LaTeX lacks {missing[1] or missing[2]}, which {display_path(source)} needs",
+            f"LaTeX cannot find {missing[1] or missing[2]}, which {display_path(source)} needs",
             f"install it (Debian: {DEBIAN_PACKAGE}), or compile that folder elsewhere",
         )
     first = re.search(r"^(?:! ?|(?=\S+:\d+: ))(.+?)\.?$", output, re.MULTILINE)

@@ -16,9 +16,9 @@ from harness.core.text import shorten_hashes
 def notable_replacements_by_method(
     replicates: Iterable[CellReplicate], custom_cells: Mapping[str, CustomCell]
 ) -> dict[str, tuple[ReplacedSetting, ...]]:
-    """Return the notable changes, for which the cells of a custom method are compared only with each other.
+    """Return the notable changes, treating the cells of each custom method as a separate group.
 
-    Otherwise a method's recipe would put notes on the paper's rows; the notes say what the profile has made of it.
+    Otherwise a custom method's recipe would add notes to the paper's rows. A separate note describes its scaling.
     """
     groups: defaultdict[str, list[CellReplicate]] = defaultdict(list)
     for replicate in replicates:
@@ -66,7 +66,7 @@ def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple
 
 
 def _is_notable(replaced: ReplacedSetting, pairs: Mapping[tuple[str, str, bool], int]) -> bool:
-    """Judge by how many cells have each value in the paper and here, and whether it was tuned for them."""
+    """Decide whether a change needs a note. `pairs` counts the cells per (paper's value, our value, tuned)."""
     if replaced.tuned:
         return True
     usual = []
@@ -88,7 +88,7 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
 
 
 def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
-    """Say how evaluations differ from the paper's, where no pretraining tells the scale; return "" if they do not."""
+    """Describe how the evaluations differ from the paper's, if at all, for tables without scaled-down pretraining."""
     replaced = _list_replaced(replicates)
     names = [one.here for one in replaced if one.setting == "evaluate.data.dataset"]
     datasets = list(dict.fromkeys(title_dataset(str(name)) for name in names))

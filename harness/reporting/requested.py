@@ -1,4 +1,4 @@
-"""Say which cells and seeds of a paper's table are run and shown, unless a command names them."""
+"""Choose which cells and seeds of a paper's table are run and shown by default."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.tracking.results import Results
 
 
 def list_requested_cells(expansion: ExpandedTable) -> list[str]:
-    """Return all cells; but of a paper's table with methods or encoders, only those of the rows that the user named."""
+    """Return all cells or, if the user added methods or encoders to a paper's table, only the cells of these rows."""
     experiment = expansion.experiment
     cells = expansion.declared
     if not (experiment.table and (experiment.methods or experiment.encoders)):
@@ -25,7 +25,7 @@ def list_requested_cells(expansion: ExpandedTable) -> list[str]:
 
 
 def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
-    """Return a paper's table with the seeds of its profile, and the next ones that have already been run.
+    """Limit a paper's table to the profile's number of seeds, plus further seeds that have already been run.
 
     This also holds for a table that is changed or swept, unless the user has chosen the seeds.
     """
@@ -37,7 +37,7 @@ def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
 
 
 def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) -> ExpandedTable:
-    """Return a table with its first `count` seeds, and the next ones that all of its cells have."""
+    """Keep the first `count` seeds, plus the following seeds that have been run for every cell."""
     requested = expansion.with_cells(list_requested_cells(expansion))
     for seed in expansion.seeds[count:]:
         states = [results.seed_state(one) for one in requested.replicates if one.seed == seed]

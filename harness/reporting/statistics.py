@@ -23,17 +23,17 @@ if TYPE_CHECKING:
     import pandas as pd
 
 CONFIDENCE = 0.95
-INTERVAL_NAME = f"{100 * CONFIDENCE:g} % interval"
+INTERVAL_NAME = f"{100 * CONFIDENCE:g} % CI"
 MARGIN_POINTS = 1.0
 PAPER_SEEDS = 3
-MAX_HIDDEN_HALF_RANGE = 0.25  # in points; the paper prints only larger ones, and so do we
+MAX_HIDDEN_HALF_RANGE = 0.25  # in points; like the paper, we print only larger half-ranges
 EXPECTED_RANGE_OF_THREE = 3 / math.sqrt(math.pi)  # of three numbers from a standard normal distribution
 
 Place = tuple[str, str]  # a cell and a metric
 NumberStatus = Literal[
     "complete", "partial", "pending", "outdated", "unmeasured", "failed", "diverged", "stopped", "quoted"
 ]
-VerdictName = Literal["close", "different", "includes zero"]
+VerdictName = Literal["close", "different", "inconclusive"]
 
 
 # The seeds of one cell
@@ -47,7 +47,7 @@ class CellNumber:
         ours: the mean of `values`, or a fact that needs no run, such as the size of a dataset.
         values: the result of each seed that has one.
         marks: how many seeds have each mark.
-        seeds_unknown: beside a mean, the seeds with neither a value nor a mark, such as unfinished ones.
+        seeds_unknown: the number of seeds with neither a value nor a mark (e.g. unfinished); 0 if there is no mean.
         commands: the commands that prepare missing datasets.
         shows_std: whether ± is the standard deviation, and not half the range.
 
@@ -74,7 +74,7 @@ class CellNumber:
 
     @property
     def seeds_known(self) -> int:
-        """Return the seeds among which marks are counted: one that has not run is no seed without a collapse."""
+        """Return the number of seeds with a known outcome, so that a pending seed does not count as healthy."""
         return self.seeds_required - self.seeds_unknown
 
     @property
@@ -111,7 +111,7 @@ class CellNumber:
 
     @cached_property
     def verdict(self) -> Verdict | None:
-        """Return the comparison with the paper, if this is a percentage from all seeds at its data and scale."""
+        """Compare with the paper. This requires a percentage metric, all seeds, and the paper's data and scale."""
         if self.paper is None or not self.values or self.lacks_seeds:
             return None
         if self.is_toy or not self.at_paper_scale or get_metric(self.metric).unit != "percent":
@@ -174,7 +174,7 @@ def _combine_states(states: set[str]) -> NumberStatus:
 
 @dataclass(frozen=True)
 class Verdict:
-    """The difference of two numbers that should be equal, in points, with the ends of its confidence interval."""
+    """The difference in points between two numbers that should be equal, with its confidence interval."""
 
     difference: float
     low: float
@@ -185,7 +185,7 @@ class Verdict:
         """Return `close` within the margin; beyond it, `different` unless the interval includes zero."""
         if abs(round(self.difference, 2)) <= MARGIN_POINTS:
             return "close"
-        return "different" if self.low > 0 or self.high < 0 else "includes zero"
+        return "different" if self.low > 0 or self.high < 0 else "inconclusive"
 
     @property
     def detail(self) -> str:
@@ -206,7 +206,7 @@ def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
 
 
 def estimate_paper_spread(paper: PaperNumber) -> float:
-    """Return the standard deviation of the paper's runs, estimated from the half-range that it prints or may hide."""
+    """Estimate the paper's standard deviation from its half-range, or from the largest half-range that it omits."""
     return 2 * (paper.half_range or MAX_HIDDEN_HALF_RANGE) / EXPECTED_RANGE_OF_THREE
 
 
@@ -215,14 +215,14 @@ def estimate_paper_spread(paper: PaperNumber) -> float:
 
 @dataclass(frozen=True)
 class Difference:
-    """A number minus that of the baseline, always from all seeds that either has.
+    """The difference between a number and its baseline, using all available seeds of both.
 
     Runs with the same seed see their images in the same order, so they are paired. If a seed has no partner, the two
-    samples are treated as independent instead, which leaves none out.
+    samples are treated as independent instead, so that no seed is dropped.
 
     Attributes:
-        baseline_name: what readers call the baseline.
-        repeats_training: whether each seed has its own pretraining; if not, the interval holds only for these encoders.
+        baseline_name: the baseline's display name.
+        repeats_training: whether each seed repeats pretraining. If not, the interval applies only to these encoders.
 
     """
 
@@ -270,12 +270,12 @@ class Difference:
 
     @property
     def is_one_run(self) -> bool:
-        """Return whether a side has only one pretraining, so that the noise between pretrainings is unknown."""
+        """Return whether either side has only one pretraining run, so that run-to-run variance is unknown."""
         return min(self.number.seeds, self.baseline.seeds) < 2 or not self.repeats_training
 
     @property
     def ends(self) -> tuple[float, float]:
-        """Return the interval, or without one the difference as both ends."""
+        """Return the bounds of the interval. Without an interval, both bounds equal the difference."""
         difference = self.ours or 0.0
         return self.interval or (difference, difference)
 
@@ -333,14 +333,14 @@ class Difference:
         return separator.join(map(self.format_value, self.interval or ()))
 
     def describe_seeds(self, name: str) -> str:
-        """Say how many seeds are compared, and what has gone wrong with any; `name` is that of the number's cell."""
+        """Describe how many seeds are compared, and any problems with them. `name` is the cell's display name."""
         seeds = self.number.seeds
         if not self.is_paired:
-            parts = [f"unpaired, {pluralize(seeds, 'seed')} against {self.baseline.seeds}"]
+            parts = [f"unpaired, {pluralize(seeds, 'seed')} vs. {self.baseline.seeds}"]
         elif seeds > 1:
             parts = [f"{seeds} paired seeds"]
         else:
-            parts = ["one seed"]
+            parts = ["1 seed"]
         diverged = "diverged, counted as chance level" if get_metric(self.number.metric).guesses else "diverged"
         for title, side in ((name, self.number), (self.baseline_name, self.baseline)):
             missing = side.seeds_required - side.seeds
@@ -371,12 +371,12 @@ class Difference:
 
 
 def qualify_verdict(words: str, is_one_run: bool, is_toy: bool) -> str:
-    """Return a verdict with what limits it, so that it cannot be quoted without."""
+    """Append the caveats to a verdict, so that it is never quoted without them."""
     limits = []
     if is_one_run:
-        limits.append("one run")
+        limits.append("single run")
     if is_toy:
-        limits.append("stand-in")
+        limits.append("toy data")
     return f"{words} ({', '.join(limits)})" if limits else words
 
 
@@ -416,7 +416,7 @@ def wilson_interval(accuracy: float, images: int) -> tuple[float, float]:
 
 
 def standard_deviation(values: Collection[float]) -> float:
-    """Return the sample's standard deviation; unlike `statistics.stdev`, infinity where it is too large for a float."""
+    """Return the sample standard deviation. Unlike `statistics.stdev`, this returns infinity on overflow."""
     centre = mean(values)
     return math.hypot(*(value - centre for value in values)) / math.sqrt(len(values) - 1)
 

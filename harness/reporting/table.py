@@ -1,4 +1,4 @@
-"""Build a table from its layout and the frame of its results. CSV, Markdown, LaTeX and the page all render it."""
+"""Build a `Table` from a layout and results. The CSV, Markdown, LaTeX and HTML outputs are all rendered from it."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile
 
-MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
-FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and more
+MAX_CONCLUSIONS = 4  # more comparisons are easier to read in a column
+FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points or more
 _PAPER_SETUP = re.compile(r" \([^()]*\d epochs[^()]*\)")  # in a built-in caption
 _PAPER_DATASET = re.compile("ImageNet|CIFAR|Places|VOC|NYU")
 
@@ -72,23 +72,23 @@ class Table:
         imported_cells: the cells whose encoder was imported, and not trained by this project.
         untrained_probes: the cells that probe an untrained encoder.
         scale_note: how data, epochs or other settings differ from the paper's; empty if they do not.
-        datasets: the paper's dataset and ours, for each cell of a paper's table that is scored on another one.
+        datasets: the paper's dataset and ours, for each cell of a paper's table that is evaluated on other data.
         used_values: the settings that our runs used instead of those in the row's labels, by cell and column.
         varied_settings: the settings in which the runs of the cells differ, with their values by cell.
         replaced: for each cell, the settings that the profile changed and that the notes must mention.
-        same_run_cells: groups of cells that need the same run at this profile.
+        same_run_cells: groups of cells that share a run with this profile.
         same_condition_cells: groups of cells whose runs differ at most in settings without effect.
         fewer_seeds: the numbers of requested and of declared seeds; None if all declared seeds were requested.
-        caveats: those of the runs of each cell.
+        caveats: the caveats recorded by each cell's runs.
         changed_code: for each cell, the seeds that were computed by code that has changed since.
         origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
         exported_commits: for an exported file, the commits that computed the runs, with their versions if known.
-        tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
+        tuned_on: the tables on which the profile's hyperparameters were tuned; None if the profile does not say.
         in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
-        differences, shows_differences: each number minus that of the baseline, and whether they have columns.
+        differences, shows_differences: the differences from the baseline, and whether they have columns.
         conclusions: a summary of each main difference, keyed by the cell and its baseline.
         simclr_variant: which variant of SimCLR is the baseline, if any.
-        in_papers_shape: whether published numbers have no columns of their own, and stand only where we have no run.
+        in_papers_shape: whether published numbers appear only where we have no run, instead of in separate columns.
 
     """
 
@@ -130,12 +130,12 @@ class Table:
 
     @cached_property
     def expected_numbers(self) -> list[CellNumber]:
-        """Return the numbers that have a result of ours once the table is finished."""
+        """Return the numbers that we compute, as opposed to numbers that are only quoted."""
         return [number for number in self.numbers.values() if number.status != "quoted"]
 
     @property
     def has_results(self) -> bool:
-        """Return whether any cell has a result, other than an encoder before its training."""
+        """Return whether any cell has a result, not counting the baselines evaluated before training."""
         return any(number.values and not is_before_training(number.cell) for number in self.numbers.values())
 
     @property
@@ -149,12 +149,12 @@ class Table:
 
     @property
     def profile_text(self) -> str:
-        """Return the name of the profile, and the precision if it is float16, in which cells can diverge earlier."""
+        """Return the profile's name, and mention float16 if it is used, because runs can diverge earlier in it."""
         return f"{self.profile} in float16" if self.in_float16 else self.profile
 
     @property
     def used_for_tuning(self) -> bool:
-        """Return whether the profile was tuned on this table, so that agreement with the paper says less."""
+        """Return whether the profile was tuned on this table, which makes agreement with the paper less meaningful."""
         return self.layout.paper_table in (self.tuned_on or ())
 
     @property
@@ -178,11 +178,11 @@ class Table:
         return f"{subject}. {facts[0].upper()}{facts[1:]}."
 
     def quotes(self, number: CellNumber) -> bool:
-        """Return whether a published number stands in a column of ours."""
+        """Return whether a published number is shown in one of our columns."""
         return self.in_papers_shape and number.paper is not None
 
     def find_hidden_replacements(self, cell: str) -> dict[str, str]:
-        """Return our values of those settings that the profile changed, and that no label of the cell's row shows."""
+        """Return the settings that the profile changed but the row's labels do not show, with our values."""
         shown = {path.partition("[")[0] for path in self.layout.shown_settings(cell).values()}
         hidden = [replaced for replaced in self.replaced.get(cell, ()) if replaced.setting not in shown]
         return {replaced.setting: format_setting(replaced.here) for replaced in hidden}
@@ -232,13 +232,13 @@ def _describe_changed_setup(table: Table, facts: str) -> str:
 def _list_conditions(table: Table) -> Iterator[str]:
     """Yield what a reader must know before comparing our numbers with any others."""
     if table.layout.table == AUGMENTATION_TABLE:
-        yield f"as set by the profile {table.profile}"
+        yield f"as set by the {table.profile} profile"
     if table.layout.has_paper or table.scale_note not in table.layout.caption:
         yield table.scale_note
     if table.in_float16:
         yield "in float16"
     if table.used_for_tuning:
-        yield "settings tuned on this table"
+        yield "hyperparameters tuned on this table"
 
 
 def _describe_seeds(table: Table) -> str:
@@ -247,7 +247,7 @@ def _describe_seeds(table: Table) -> str:
     if not numbers:
         return ""
     *fewer, most = sorted({number.seeds_required for number in numbers})
-    seeds = "one seed" if most == 1 else f"mean of {most} seeds"
+    seeds = "1 seed" if most == 1 else f"mean of {most} seeds"
     if fewer:
         seeds += f" ({' or '.join(map(str, fewer))} in some cells)"
     elif table.fewer_seeds:
@@ -266,12 +266,12 @@ def _explain_spread(table: Table, numbers: Sequence[CellNumber]) -> str:
     if units == {"percent"}:
         return f"half the range if above {MAX_HIDDEN_HALF_RANGE}"
     if "percent" in units:
-        return f"half the range (of a percentage only if above {MAX_HIDDEN_HALF_RANGE})"
+        return f"half the range (for percentages, only if above {MAX_HIDDEN_HALF_RANGE})"
     return "half the range"
 
 
 def take_papers_shape(table: Table) -> Table:
-    """Return a table with our numbers in the place of the paper's, and those that it quotes if they are comparable."""
+    """Return the table in the paper's layout with our numbers. Quoted numbers are kept only if they are comparable."""
     layout = table.layout
     places = layout.locate_cells()
     quotable = _find_quotable_groups(table)
@@ -296,7 +296,7 @@ def take_papers_shape(table: Table) -> Table:
 
 
 def _find_quotable_groups(table: Table) -> set[str]:
-    """Return the groups of columns in which no run of ours differs from the paper's protocol; none if all runs do."""
+    """Return the column groups in which all our runs follow the paper's protocol; empty if no run follows it."""
     places = table.layout.locate_cells()
     measured = [number for number in table.numbers.values() if number.seeds_required]
     differing = [number for number in measured if number.is_toy or not number.at_paper_scale]
@@ -341,7 +341,7 @@ def build_table(
 
 
 def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) -> dict[Place, CellNumber]:
-    """Return numbers that know whether they can be compared with the paper's."""
+    """Annotate each number with whether it is comparable with the paper's."""
     replicates = expansion.replicates
     scaled = {one.cell for one in replicates if not one.at_paper_scale}
     on_toy_data = {one.cell for one in replicates if one.evaluation.data.is_toy}
@@ -363,7 +363,7 @@ def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) ->
 def _place_numbers(
     layout: TableLayout, measured: Mapping[Place, CellNumber], profile: str, prepared: PreparedDatasets
 ) -> dict[Place, CellNumber]:
-    """Return a number for each place of a layout, in the order of its rows, with the published number beside ours."""
+    """Return our result and the published result for each cell and metric of a layout, in row order."""
     facts = protocol_numbers(layout.table, profile, prepared)
     numbers = {}
     for cell, metric in _list_places(layout, {cell for cell, _ in measured}):
@@ -381,7 +381,7 @@ def _place_numbers(
 
 
 def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
-    """Yield the cells and metrics of a layout; if only some of its runs are requested, just the cells of these."""
+    """Yield the (cell, metric) pairs of a layout, restricted to the requested cells if only some are requested."""
     cells = layout.locate_cells()
     shows_all = not requested or cells.keys() <= {*requested, *layout.quoted}
     for cell, (_, group) in cells.items():
@@ -392,7 +392,7 @@ def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
 
 
 def _add_settings(table: Table, expansion: ExpandedTable) -> Table:
-    """Return a table that knows how the settings of its runs differ from the paper's."""
+    """Annotate a table with how its settings differ from the paper's."""
     replicates = expansion.replicates
     keys = defaultdict[str, tuple[object, ...]](tuple)
     conditions = defaultdict[str, tuple[object, ...]](tuple)
@@ -449,7 +449,7 @@ def _find_replaced_datasets(replicates: Sequence[CellReplicate]) -> dict[str, Re
 def _find_used_values(layout: TableLayout, replicates: Sequence[CellReplicate]) -> dict[tuple[str, str], Any]:
     """Return the values of our runs where they differ from the row's labels, by cell and column.
 
-    A setting whose value is None has no effect. A label may have capitals where the setting has none: `ImageNet`.
+    A setting whose value is None has no effect. Labels may be capitalised, as in `ImageNet`.
     """
     pretrainings = {replicate.cell: replicate.pretraining for replicate in replicates}
     used = {}
@@ -470,7 +470,7 @@ def _read_setting(spec: PretrainSpec, setting: str) -> Any:
 
 
 def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table:
-    """Return a table with the caveats of its runs, and with the legend and the notes that follow from them."""
+    """Annotate a table with the caveats, legend lines and notes derived from its runs."""
     caveats = defaultdict[str, list[str]](list)
     changed_code = defaultdict[str, list[int]](list)
     changed_files: list[str] = []
@@ -516,7 +516,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
 
 
 def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[str]]) -> Iterator[str]:
-    """Yield a note for each package of which the runs of one cell have imported several versions."""
+    """Yield a note for each package whose version differs between the runs of one cell."""
     cells_by_package = defaultdict[str, list[str]](list)
     for cell, pins in packages.items():
         for package, versions in _list_versions(pins).items():
@@ -524,7 +524,7 @@ def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[st
                 cells_by_package[f"{package} ({join_words(sorted(versions))})"].append(cell)
     for package, cells in cells_by_package.items():
         if names := layout.short_names(cells):
-            yield f"Made with different versions of {package}: {'; '.join(names)}."
+            yield f"Computed with different versions of {package}: {'; '.join(names)}."
 
 
 def _list_versions(pins: Sequence[str]) -> dict[str, set[str]]:
@@ -544,23 +544,23 @@ def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> I
         number = table.numbers.get((replicate.cell, replicate.test_metric))
         if is_small and number and number.ours is not None:
             metric = get_metric(number.metric)
-            if metric.guesses:  # the interval holds only for a share of the images: an accuracy or an error rate
+            if metric.guesses:  # the interval holds only for proportions: an accuracy or an error rate
                 accuracies[name].append((metric.merit(number.ours), number.ours))
     for name, ranked in accuracies.items():
         _, accuracy = max(ranked)
         images = dataset_facts(name).test_images
         low, high = wilson_interval(accuracy, images)
-        yield f"Only {images} test images in {name}: {accuracy:.1f} has the {INTERVAL_NAME} {low:.1f} to {high:.1f}."
+        yield f"Only {images} test images in {name}: {accuracy:.1f} has a {INTERVAL_NAME} of {low:.1f} to {high:.1f}."
     notes = [one.evaluation_config.note for one in replicates if one.evaluation_config]
     yield from filter(None, dict.fromkeys(notes))
 
 
 def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
-    """Return a table with its differences from the baseline, and with a sentence on each if the main ones are few."""
+    """Add the differences from the baseline, and summarise the main differences if there are only a few."""
     experiment = expansion.experiment
     layout = table.layout
     names = layout.cell_names() | {UNTRAINED_CELL: "the untrained encoder"}
-    methods = dict(names)  # a method's name is enough where it says which cell is meant
+    methods = dict(names)  # a method's name is enough if it is unambiguous
     if layout.row_names:
         methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in expansion.row_values.items()}
     baseline_names = names if experiment.baseline in expansion.declared else methods

@@ -1,4 +1,4 @@
-"""Write the files of a table: each of its views in three formats, and its details, macros and notes."""
+"""Write a table as CSV, Markdown and LaTeX, along with its details, number macros and notes."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ RENDERERS = {**FORMATS, "details.csv": render_details, "numbers.tex": render_num
 
 
 def write_table(table: Table, folder: Path) -> list[Path]:
-    """Write a table in all formats, each atomically, with the bibliography if it cites any; return the paths.
+    """Write a table atomically in all formats, plus the bibliography if needed, and return the paths.
 
-    Only a table with published numbers has a second view.
+    A table with published numbers also gets `.ours` files, which omit the paper's columns.
     """
     name = table.layout.name
     texts = {folder / f"{name}.{suffix}": render(table) for suffix, render in RENDERERS.items()}

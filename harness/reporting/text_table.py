@@ -1,4 +1,4 @@
-"""Turn a table into text: its numbers with their signs, its columns and its legend. Every format renders these."""
+"""Format a table's numbers, marks, columns and legend as text, for use by all output formats."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Side = Literal["ours", "paper", "ours difference", "paper difference"]
 
 
 def format_our_number(number: CellNumber) -> str:
-    """Return our mean with its spread and its signs, such as `70.5 ± 0.5 (2/3) †`."""
+    """Return our mean with its ± value and marks, such as `70.5 ± 0.5 (2/3) †`."""
     parts = [format_our_mean(number)]
     if number.plus_minus and number.plus_minus > _find_largest_hidden_spread(number):
         parts.append(f"± {format_spread(number.plus_minus, number)}")
@@ -65,7 +65,7 @@ def format_our_mean(number: CellNumber) -> str:
 def format_spread(spread: float | None, number: CellNumber) -> str:
     """Return what follows ±, with the decimals and the power of ten of the mean: `0.00785 ± 0.00005`.
 
-    A spread that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
+    A value that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
     """
     if spread is None:
         return ""
@@ -79,7 +79,7 @@ def format_spread(spread: float | None, number: CellNumber) -> str:
 
 
 def format_seed_signs(number: CellNumber) -> str:
-    """Return the signs for the seeds that a mean lacks, and for those that have collapsed or diverged."""
+    """Return the symbols for missing, collapsed and diverged seeds."""
     signs = format_signs(select_signed_marks(number), number.seeds_known)
     if number.lacks_seeds:
         signs = f"({number.seeds}/{number.seeds_required}){signs}"
@@ -87,13 +87,13 @@ def format_seed_signs(number: CellNumber) -> str:
 
 
 def select_signed_marks(number: CellNumber) -> MarkCounts:
-    """Return the marks whose signs follow a number; a dash has only that of a divergence, which explains it."""
+    """Return the marks to print after a number. A missing number can only be marked as diverged."""
     names = ["diverged"] if number.ours is None else list(SIGNS)
     return {name: number.marks[name] for name in names if name in number.marks}
 
 
 def format_signs(marks: MarkCounts, seeds: int) -> str:
-    """Return a text such as ` † ‡ 1/3`; a sign without a fraction applies to every seed."""
+    """Return a string such as ` † ‡ 1/3`. A symbol without a fraction applies to every seed."""
     text = ""
     for name, sign in SIGNS.items():
         if name in marks:
@@ -148,7 +148,7 @@ def split_at_point(text: str) -> tuple[str, str, str]:
 class Entry:
     """The text of one row in one column, and the number or label that it shows.
 
-    A label is `repeated` if a printed table has it only in a row above.
+    A label is `repeated` if it is merged with the same label in the row above.
     """
 
     text: str
@@ -160,7 +160,7 @@ class Entry:
 
 @dataclass(frozen=True)
 class Column:
-    """A column with its headings from top to bottom, and an entry for each row; one of labels has no metric."""
+    """A column with its headings (top to bottom) and one entry per row. Label columns have no metric."""
 
     headings: tuple[str, ...]
     entries: list[Entry]
@@ -170,19 +170,19 @@ class Column:
 
     @property
     def title(self) -> str:
-        """Return the headings in one line, for the formats that have no more."""
+        """Return the headings joined in one line, for formats with a single header row."""
         return ", ".join(self.headings)
 
 
 def list_columns(table: Table) -> tuple[list[Column], list[Column]]:
-    """Return the columns of labels and those of numbers, as all files of a table have them."""
+    """Return the label columns and the number columns, which are the same in every file format."""
     if table.shape.pivot:
         return _pivot_columns(table)
     return list_label_columns(table), list_number_columns(table)
 
 
 def list_label_columns(table: Table) -> list[Column]:
-    """Return the columns that have labels; where our runs use other values than these say, they get a column too."""
+    """Return the label columns, with an extra column wherever our runs use different values from the labels."""
     layout = table.layout
     columns = []
     for name, column in _fill_labels(layout.columns, table.rows, layout.merged).items():
@@ -194,7 +194,7 @@ def list_label_columns(table: Table) -> list[Column]:
 
 
 def _fill_labels(titles: Mapping[str, str], rows: Sequence[Row], merged: Sequence[str]) -> dict[str, Column]:
-    """Return the first column of labels, and each other one that is not empty, by their names."""
+    """Return the label columns by name. Empty columns are omitted, except for the first column."""
     columns = {}
     for place, (name, title) in enumerate(titles.items()):
         entries = []
@@ -227,7 +227,7 @@ def _show_used_values(table: Table, row: Row, column: str) -> Entry:
 
 
 def list_number_columns(table: Table) -> list[Column]:
-    """Return the columns of our numbers, the published ones and the differences, as far as there can be any."""
+    """Return the columns for our numbers, the published numbers and the differences, where applicable."""
     best = find_best_numbers(table)
     columns = []
     for column in table.layout.number_columns():
@@ -323,7 +323,7 @@ def _format_entry(table: Table, number: CellNumber, side: Side) -> str:
 
 
 def _head_column(table: Table, subject: Sequence[str], side: Side, dataset: str) -> tuple[str, ...]:
-    """Return the headings of a column; the last says whose numbers these are, and on which data if that differs."""
+    """Return a column's headings. The last heading is `ours` or `paper`, with the dataset if the two differ."""
     headings = list(subject)
     if side.endswith(" difference"):
         names = {difference.baseline_name for difference in table.differences.values()}
@@ -349,13 +349,13 @@ def _name_dataset(table: Table, column: NumberColumn, side: Side) -> str:
 
 
 def _title_dataset(name: str) -> str:
-    return "stand-in" if name.endswith(SYNTHETIC_SUFFIX) else title_dataset(name)
+    return "synthetic" if name.endswith(SYNTHETIC_SUFFIX) else title_dataset(name)
 
 
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
-    """Return the numbers to print in bold: the best of at least two, and all that equal it after rounding.
+    """Return the numbers to print in bold: the best of two or more, including ties after rounding.
 
-    Our best number is bold only when all its rivals have all their seeds. A difference is bold if it is significant.
+    Our best number is bold only when the whole group has all its seeds. A difference is bold if it is significant.
     """
     best: set[tuple[str, str, Side]] = set()
     if table.shows_differences:
@@ -374,7 +374,7 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
 
 
 def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
-    """Return each metric with numbers that compete for bold type; a column that only quotes other work has none."""
+    """Return the groups of numbers within which the best is bold, skipping columns that only quote other work."""
     rule = table.layout.bold
     if not rule.best:
         return []
@@ -403,12 +403,14 @@ def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:
 
 
 def legend_lines(table: Table) -> list[str]:
-    """Return a short line for each sign that a reader sees in the table, and what the layout adds."""
+    """Return one line for each symbol in the table, plus the layout's legend."""
     layout = table.layout
     lines = [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
     if any(map(layout.is_diagnostic, layout.metrics)):
         limit = COLLAPSED_BELOW_SPREAD
-        lines.append(f"Spread: of the projections, from 0 (all equal) to 1; below {limit} is a collapse.")
+        lines.append(
+            f"Output std: normalised standard deviation of the projections (1 is healthy, < {limit} collapsed)."
+        )
     if layout.has_paper:  # the caption of a sweep says that its encoders are imported
         names = layout.name_encoders(table.imported_cells)
         lines += [f"{name}: an imported encoder, not trained here." for name in names]
@@ -416,7 +418,7 @@ def legend_lines(table: Table) -> list[str]:
     if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
         lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
     if layout.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
-        lines.append("Blank: only a method's best validation score shows its test result.")
+        lines.append("Test results are shown only for each method's best validation score.")
     return lines
 
 
@@ -442,14 +444,14 @@ def _explain_signs(table: Table) -> Iterator[str]:
         if any(number.marks[name] < number.seeds_known for number in signed):
             line += " (k/n: in k of n seeds)"
         if name == "diverged":
-            line += "; an accuracy counts as chance level"
+            line += "; accuracy is counted as chance level"
         yield f"{line}."
     if any(number.lacks_seeds for number in numbers):
         yield "(k/n) mean of only k of n seeds."
     if any(number.differs for number in numbers):
-        yield f"{DIFFERENT_SIGN} over a point from the published number, beyond the noise of seeds."
+        yield f"{DIFFERENT_SIGN} differs from the published number by more than one point and more than seed noise."
     if any(map(table.quotes, table.numbers.values())):
-        yield f"{QUOTED_SIGN} quoted, not run here."
+        yield f"{QUOTED_SIGN} published result, not reproduced here."
 
 
 def _explain_differences(table: Table) -> Iterator[str]:
@@ -463,9 +465,9 @@ def _explain_differences(table: Table) -> Iterator[str]:
         line += "; bold if significant"
     yield f"{line}."
     if any(difference.ours is not None and not difference.is_paired for difference in differences):
-        yield "(unpaired) the two have different seeds, so an interval is Welch's."
+        yield "(unpaired) the seeds differ, so the interval is from Welch's t-test."
     if any(difference.interval and not difference.repeats_training for difference in differences):
-        yield "Seeds that repeat only the evaluation show no significance."
+        yield "Significance is not assessed where the seeds repeat only the evaluation."
 
 
 def _explain_absence(number: CellNumber) -> str:

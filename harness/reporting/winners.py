@@ -1,4 +1,4 @@
-"""Find the best cells of an experiment on the validation split, and say what a reader should know about them."""
+"""Find an experiment's best cells on the validation split, and detect optima at the edge of the search range."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
 
 
 def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[str, str]:
-    """Return the best cell of each varied row by the row's id, and that of all as `best`, once all rivals have a score.
+    """Return the best cell of each swept row (keyed by row id) and overall (`best`), once all candidates have scores.
 
-    Of cells with equal scores, the first wins.
+    Ties go to the first cell.
     """
     rivals = {expansion.declared[cells[0]].row: cells for cells in expansion.group_cells_by_row()}
     rivals[BEST_CELL] = [
@@ -38,7 +38,7 @@ def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[
 
 
 def resolve_best_baseline(expansion: ExpandedTable, results: Results) -> ExpandedTable:
-    """Return an experiment whose baseline `best` is replaced by that cell; until this is known, it has none."""
+    """Replace the baseline `best` with the best cell, or with no baseline if the best cell is not yet known."""
     if expansion.experiment.baseline != BEST_CELL:
         return expansion
     best = find_winners(expansion, read_scores(expansion, results)).get(BEST_CELL, "")
@@ -68,7 +68,7 @@ def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list
 
 
 def _name_edge(value: object, tried: Sequence[Any]) -> str:
-    """Return `largest` or `smallest` if a better value may lie beyond those that were tried; otherwise empty."""
+    """Return `largest` or `smallest` if a better value may lie outside the range tried; otherwise an empty string."""
     are_numbers = all(type(one) in (int, float) for one in tried)  # `isinstance` would accept True and False
     if not are_numbers or min(tried) == max(tried):
         return ""

@@ -1,4 +1,4 @@
-"""Build the tables of a study from results, and write them with their figures, as files, a page or a PDF report."""
+"""Build a study's tables and figures, and write them as files, an HTML page or a PDF report."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ from harness.tracking.results import Results
 if TYPE_CHECKING:  # matplotlib is slow to import
     from harness.reporting.figures.drawing import FigureFile
 
-UNSAVED_FOLDER = "unsaved"  # in HARNESS_HOME, for the tables of an experiment whose name means another one
+UNSAVED_FOLDER = "unsaved"  # in HARNESS_HOME, for an experiment whose name now refers to a different definition
 
 
 @dataclass
 class Report:
-    """The tables of a study by their ids, the files that were written, and the lines that commands print."""
+    """A study's tables (keyed by id), the files that were written, and the lines to print."""
 
     tables: dict[str, Table]
     files: list[Path] = field(default_factory=list)
@@ -49,13 +49,13 @@ class Report:
         return "\n".join(self.lines)
 
     def add_files(self, what: str, paths: Sequence[Path]) -> None:
-        """Add files and a line that names them; those that differ only in their endings read `table5b.{csv,md}`."""
+        """Add files and a line that lists them. Files with the same stem are abbreviated as `table5b.{csv,md}`."""
         if not paths:
             return
         root = output_root()
         endings: dict[str, list[str]] = {}
         for path in paths:
-            # both a name and an ending may contain dots, as in resnet50.tv_in1k.numbers.tex
+            # both the stem and the extension may contain dots, as in resnet50.tv_in1k.numbers.tex
             stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
             folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
             endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))
@@ -72,7 +72,7 @@ def report_folder(name: str) -> Path:
 
 
 def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
-    """Return the folder of each table for a profile; what is named after a paper's table lies beside the original."""
+    """Return each table's output folder. A modified table from a paper is written next to the original."""
     folders = {}
     for name, experiment in selection.experiments.items():
         if variant == selection.profile and not experiment.is_packaged and is_superseded(experiment):
@@ -109,7 +109,7 @@ def _quote_other_cells(layout: TableLayout, expansion: ExpandedTable) -> TableLa
 
 
 def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTable]:
-    """Return the experiments without those cells that nobody has asked for, and for which we have no result."""
+    """Return the experiments, omitting cells that were not requested and have no result."""
     shown = {one.table: resolve_best_baseline(one, results) for one in selection.expansions}
     for name, expansion in shown.items():
         cells = list_requested_cells(expansion)
@@ -135,19 +135,19 @@ def write_report(
     progress: Mapping[str, float],
     kept: Collection[str] = (),
 ) -> Report:
-    """Write the tables and figures, with a page for each custom experiment, and one if everything is requested.
+    """Write the tables and figures, plus an HTML page for each custom experiment and for a full report.
 
-    `judged` are the tables of the findings. `progress` says how far each running run has come, from 0 to 1, by its
-    key. The files of the tables `kept`, and of their figures, stay as they are.
+    `judged` holds the tables used by the findings. `progress` maps the key of each active run to its progress, from
+    0 to 1. The tables in `kept` and their figures are not overwritten.
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
     report = _start_report(selection, tables, judged)
     expansions = _shown_runs(selection, results)
-    # the tables come first, so that they do not depend on the drawing of a figure
+    # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
     report.lines += [
-        f"{tables[name].layout.name} has no result with the present settings; its files stay as they are"
+        f"{tables[name].layout.name} has no results with the current settings, so its files were not overwritten"
         for name in sorted(kept)
     ]
     figures = [one for one in selection.figures if not set(one.table_ids()) <= set(kept)]
@@ -179,7 +179,7 @@ def write_report(
     for files in drawn.values():
         report.add_files("figure", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
-        report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+        report.lines.append(f"figures skipped (no results yet): {', '.join(empty)}")
     _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), printed)
     _add_findings(report, judgements, selection.profile, folders, kept)
     if selection.request.everything:
@@ -192,7 +192,7 @@ def write_report(
 def _add_findings(
     report: Report, judgements: Sequence[Judgement], profile: str, folders: Mapping[str, Path], kept: Collection[str]
 ) -> None:
-    """Print and write the findings, unless an empty table would replace one that was made with other settings."""
+    """Print and write the findings. An empty table never overwrites findings obtained with other settings."""
     if not judgements:
         return
     report.lines += ["", *render_findings_markdown(judgements, profile).split("\n")]
@@ -243,7 +243,7 @@ def _write_paper_figures(
     results: Results,
     folders: Mapping[str, Path],
 ) -> dict[str, FigureFile]:
-    """Write each figure beside its first table, and return the files of those that have results, by their ids."""
+    """Write each figure that has results next to its first table, and return the files keyed by figure id."""
     drawn = {}
     for figure in figures:
         from harness.reporting.figures import drawing, paper_figure  # noqa: PLC0415  # imports matplotlib
@@ -284,11 +284,11 @@ def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:
 
 
 def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:
-    """Yield how to get BYOL's numbers beside those of a custom method, if the published ones are not comparable."""
+    """Suggest training BYOL as a baseline if a custom method is not comparable with the published numbers."""
     layout = table.layout
     custom = expansion.custom_cells.values()
     if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom):
-        yield f"the paper's numbers are not at the scale of {layout.name}; --method byol also trains BYOL at this scale"
+        yield f"{layout.name} is not comparable with the paper; add --method byol to train BYOL with the same setup"
 
 
 def write_paper(
@@ -301,8 +301,8 @@ def write_paper(
 ) -> Report:
     """Write the sources of the PDF file to a folder in `parent`, and compile them if LaTeX is installed.
 
-    It holds the findings, and the finished tables and figures; those that the user has named need only one result.
-    `judged` are the tables of the findings, if all of these are requested.
+    The PDF contains the findings and all finished tables and figures. Explicitly requested tables and figures need
+    only one result. `judged` holds the tables used by the findings, if all findings are requested.
     """
     from harness.reporting import paper  # noqa: PLC0415  # imports matplotlib
     from harness.reporting.figures import paper_figure, sweeps  # noqa: PLC0415  # imports matplotlib
@@ -310,8 +310,8 @@ def write_paper(
     profile = selection.profile
     if not any(table.has_results for table in tables.values()):
         raise UserError(
-            f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
-            f"make a table first, such as `harness run 5b --profile {profile}`",
+            f"these tables have no finished runs with the {profile} profile, so there is nothing to report",
+            f"run a table first, for example `harness run 5b --profile {profile}`",
         )
     report = _start_report(selection, tables, judged)
     shown = {}
@@ -325,7 +325,7 @@ def write_paper(
     for table in _narrow_to_selected_cells(selection, shown).values():
         _add_warnings(report, table)
     if unfinished:
-        report.lines.append(f"left out, because they are unfinished: tables {', '.join(unfinished)}")
+        report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
 
     judgements = judge_findings(judged or tables)
     _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), shown)
@@ -349,17 +349,15 @@ def write_paper(
     source = paper.write_sources(content, folder)
     report.add_files("sources", [source])
     if missing := paper.find_missing_program():
-        remedy = (
-            f"install LaTeX (Debian: {paper.DEBIAN_PACKAGE}), or compile the sources elsewhere with pdflatex and bibtex"
-        )
-        report.lines.append(f"no PDF file was made, because {missing} is not installed; {remedy}")
+        remedy = f"install LaTeX (Debian: {paper.DEBIAN_PACKAGE}), or run pdflatex and bibtex on another machine"
+        report.lines.append(f"the PDF was not compiled because {missing} is not installed; {remedy}")
     else:
         report.add_files("paper", [paper.compile_pdf(source)])
     return report
 
 
 def _name_paper_folder(selection: Selection, two_columns: bool) -> str:
-    """Return a name that includes the first custom experiment, whose report so spares that of the papers' tables."""
+    """Name the folder after the first custom experiment, if any, so that the main PDF report is not overwritten."""
     parts = ["paper"]
     if custom := [one for one in selection.experiments.values() if not one.is_packaged]:
         parts.append(custom[0].id.removeprefix(f"{custom[0].table}-"))
@@ -376,6 +374,6 @@ def _is_figure_finished(figure: PaperFigure, tables: Mapping[str, Table]) -> boo
 
 
 def _are_finished(numbers: Iterable[CellNumber]) -> bool:
-    """Return whether each of our numbers has the result of at least one seed; a divergence is one."""
+    """Return whether each of our numbers has at least one finished or diverged seed."""
     expected = [number for number in numbers if number.status not in ("quoted", "unmeasured")]
     return all(number.ours is not None or number.diverged for number in expected)

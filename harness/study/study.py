@@ -1,4 +1,4 @@
-"""`Study`: experiments at a profile, which can be planned, checked, rehearsed, run and reported."""
+"""`Study`: plan, check, smoke-test, run and report a set of experiments with one profile."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ if TYPE_CHECKING:
 
 
 class RunsFailedError(RuntimeError):
-    """Raised if some runs have failed or lack their data; `report` has been written from all others."""
+    """Raised if some runs failed or are missing their data. `report` contains the results of the remaining runs."""
 
     def __init__(self, problems: Sequence[str], report: Report) -> None:
         message = problems[0]
@@ -112,19 +112,19 @@ class RunsFailedError(RuntimeError):
 
 
 class Study:
-    """Experiments at the scale of a profile. Only `run` saves them; a mistake raises ConfigError before that.
+    """A set of experiments, scaled by a profile. Invalid settings raise ConfigError before `run` saves anything.
 
-    The Python file of an encoder is executed by `run`, `check` and `smoke-test`, and by `plan` unless a YAML file names
-    it. Otherwise it stands for the encoder that it gave last. `status`, `report`, `results` and `curves` build no
-    network, and estimate no cost.
+    `run`, `check` and `smoke_test` run an encoder's Python file. So does `plan`, unless a YAML file references the
+    encoder. Otherwise, the most recent import of the file is used. `status`, `report`, `results` and `curves` neither
+    build networks nor estimate costs.
 
     Args:
         targets: one or several tables, figures, recipes, YAML files, names of saved experiments, or results of
-            `harness.experiment`. By default, the methods and encoders among the modifiers, or else all tables.
+            `harness.experiment`. Defaults to the given methods and encoders or, if there are none, to all tables.
         profile: the scale of the experiments.
         cell: the cells to run and print, with shell-style wildcards, or `best`. The files always contain all cells.
         source: a results file or the address of an MLflow store, which is read instead of HARNESS_HOME.
-        say: gets each line of progress. Warnings go to stderr.
+        say: called with each progress message. Warnings go to stderr.
         modifiers: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
 
     """
@@ -155,7 +155,7 @@ class Study:
         self._source = None if source is None else Source(os.fspath(source), profile)
         self._importer = Importer(profile, say)
         self._selection: Selection | None = None
-        with suppress(NotImportedError):  # the first command either executes the file, or raises this again
+        with suppress(NotImportedError):  # the first command either runs the file or raises this again
             self._selection = self._select()
 
     @property
@@ -188,7 +188,7 @@ class Study:
         return replace(selection, patterns=tuple(patterns))
 
     def _execute_encoders(self, *, in_recipes: bool = True) -> None:
-        """Import the Python files of encoders anew, because weights and packages outside them may have changed."""
+        """Re-import encoders defined in Python files, because the weights or packages they use may have changed."""
         importer = self._importer
         has_executed = importer.executes_in_recipes if in_recipes else importer.executes
         if importer.has_skipped_code and not has_executed:
@@ -197,7 +197,7 @@ class Study:
             self._selection = None
 
     def _execute_requested_encoders(self) -> None:
-        """Execute the encoders unless a file names them, which may be a stranger's."""
+        """Run the encoders' Python files, unless they are referenced by a YAML file, which may be untrusted."""
         if not any(is_file_name(str(target)) for target in self._targets):
             self._execute_encoders(in_recipes=False)
 
@@ -210,7 +210,7 @@ class Study:
 
     @property
     def experiments(self) -> list[Experiment]:
-        """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
+        """Return the experiments with the options applied, including the final test of a finished search."""
         self._execute_requested_encoders()
         return list(self.selection.experiments.values())
 
@@ -222,8 +222,8 @@ class Study:
         """Return the state and the cost of each run.
 
         Args:
-            gpus: the number of devices of a cluster, for which the wall time is predicted.
-            gpu: their type, such as `h100`; by default, the profile's.
+            gpus: the number of GPUs for which to estimate the wall time.
+            gpu: the GPU type, such as `h100`. Defaults to the profile's GPU.
 
         """
         self._execute_requested_encoders()
@@ -248,7 +248,7 @@ class Study:
         return Estimate(plan, gpus, resources, tuple(later_runs))
 
     def status(self) -> list[RunSnapshot]:
-        """Return the progress of every run, no matter which process executes it."""
+        """Return the progress of every run, including runs started by other processes."""
         return [read_snapshot(run, self.site.runs) for run in self._list_and_warn(self.selection.requested)]
 
     def doctor(self) -> Iterator[Finding]:
@@ -261,7 +261,7 @@ class Study:
 
     @hide_working_folder()
     def check(self, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
-        """Raise the errors that can be found before the first run, and return what `plan` does; nothing is saved."""
+        """Raise any error that can be detected before training, and return the same estimate as `plan`."""
         plan = self._plan_execution()
         if gpu:
             plan = price_on_machine(plan, find_gpu(gpu, self.site.runs), self.site)
@@ -284,8 +284,8 @@ class Study:
         plan = plan_execution(self.selection, self.site, self._say)
         warn_of_missing_snapshots(plan.runs, self.site.runs)
         unchanged = [one for one in plan.expansions if not list_changes(self.selection.experiments[one.table])]
-        warn_of_other_results(unchanged, plan.runs, self.site)  # `save` tells of the others
-        layouts = self.selection.layouts  # reading them finds their mistakes before the first run
+        warn_of_other_results(unchanged, plan.runs, self.site)  # `save` reports changed experiments
+        layouts = self.selection.layouts  # validates the layouts before the first run
         folders = find_folders(self.selection, self.profile)
         # the folder of a custom experiment is checked when it is saved
         if any(folders[name] == report_folder(self.profile) for name in layouts):
@@ -294,7 +294,7 @@ class Study:
 
     @hide_working_folder()
     def smoke_test(self) -> SmokeTestResult:
-        """Execute a few updates of each form of run; runs that differ only in numbers such as a rate are one form."""
+        """Run a few steps of each kind of run. Runs that differ only in, say, the learning rate are tested once."""
         self._require_home()
         self._execute_encoders()
         self._require_runs("smoke-test")
@@ -303,21 +303,21 @@ class Study:
     @hide_working_folder()
     @unique_notices()
     def run(self, *, debug: bool = False, redo_changed: bool | Callable[[], bool] = False) -> Report:
-        """Save the experiments, execute their missing runs, and write the report; a second call continues the first.
+        """Save the experiments, start the missing runs, and write the report. Call it again to resume.
 
         Raises RunsFailedError, after writing the report, if a run has failed or lacks its data.
 
         Args:
-            debug: whether to execute the runs in this process, where `print` and `breakpoint` work, and not with Ray.
-                An experiment that has no name of its own is then not saved.
-            redo_changed: whether to repeat finished runs whose code has changed since, or a function that is asked
-                after their cost has been said.
+            debug: run in this process instead of on Ray, so that `print` and `breakpoint` work. Unnamed experiments
+                are not saved in this mode.
+            redo_changed: whether to repeat finished runs whose code has changed, or a callback that decides after
+                the cost has been printed.
 
         """
         plan = self._plan_execution()
         with nullcontext() if debug else refuse_breakpoints():
             check_custom_methods(plan, self.site, self._say, {})
-        if self._request is None:  # that of a job was saved when it was submitted
+        if self._request is None:  # a job's experiments were saved at submission
             self.save(plan, only_named=debug)
         self._describe_scale()
         with hold_packages():
@@ -340,7 +340,7 @@ class Study:
         return report
 
     def _describe_scale(self) -> None:
-        """Say which of the user's values the profile has scaled, and where it has scaled nothing."""
+        """Print which of the user's values the profile has scaled down, and which it has left unscaled."""
         for expansion in self.selection.requested:
             sentences = list_scale_notices(expansion)
             if any(one.is_own for replicate in expansion.replicates for one in replicate.converted):
@@ -354,7 +354,7 @@ class Study:
         return execute_missing(plan, self.selection, self.site, self._say, debug=debug)
 
     def results(self) -> pd.DataFrame:
-        """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
+        """Return one row per cell, seed and metric. Test results that the tables hide are omitted.
 
         The columns are `experiment`, `cell`, `seed`, `metric`, `value`, `state` (done, diverged, stopped, failed,
         outdated, pending, or unmeasured if the run is older than the metric), `encoder_key`, `evaluation_key`, one for
@@ -368,22 +368,22 @@ class Study:
             return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
 
     def curves(self) -> pd.DataFrame:
-        """Return a row for each value that a pretraining has reported so far, such as `pretrain.loss`.
+        """Return one row per value logged so far during pretraining, such as `pretrain.loss`.
 
         The columns are `experiment`, `cell`, `seed`, `metric`, `update`, `epoch` and `value`.
         """
-        import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+        import pandas as pd  # noqa: PLC0415  # slow to import
 
         results = self._read_reported()
         with self._use_datasets():
             return pd.concat([tabulate_curves(one, results) for one in self.selection.expansions], ignore_index=True)
 
     def report(self, *, pdf: bool = False, columns: int = 1) -> Report:
-        """Write the tables and figures from the runs that have finished, after sending MLflow what is new.
+        """Sync new results to MLflow, then write the tables and figures from the finished runs.
 
         Args:
             pdf: whether to typeset the findings, tables and figures as one PDF file instead.
-            columns: its columns of text, 1 or 2.
+            columns: the number of text columns in the PDF, 1 or 2.
 
         """
         with self._use_datasets():
@@ -396,7 +396,7 @@ class Study:
         if source:
             runs: list[NeededRun] = []
             results = source.results
-            variant = f"{self.profile}-from-{source.name}"  # a folder of its own spares the tables of the user's runs
+            variant = f"{self.profile}-from-{source.name}"  # do not overwrite the tables of local runs
         else:
             runs, results = self._read_home(findings)
             variant = self.profile
@@ -407,13 +407,12 @@ class Study:
         empty = {name for name, table in tables.items() if not table.has_results}
         checked = {one.table: one for one in selection.expansions}
         if selection.patterns:  # an empty table is checked in full, because its files may have to be kept
-            checked = {one.table: one for one in selection.requested} | {
-                name: one for name, one in checked.items() if name in empty
-            }
+            in_full = {name: one for name, one in checked.items() if name in empty}
+            checked = {one.table: one for one in selection.requested} | in_full
         others = warn_of_other_results(list(checked.values()), runs, self.site) if runs else set()
         if source and selection.expansions and empty == tables.keys():
-            remedy = "use the --profile, PRECISION and commit with which its results were made"
-            print_notice(f"{source.name} has no result with the present settings; {remedy}")
+            remedy = "use the --profile, PRECISION and commit that produced its results"
+            print_notice(f"{source.name} has no results with the current settings; {remedy}")
         if pdf:
             return write_paper(selection, tables, judged, results, report_folder(variant), two_columns=columns == 2)
         progress = self._read_running_progress(runs)
@@ -443,7 +442,7 @@ class Study:
             else:
                 runs = self._list_and_warn(expansions)
         except OSError as error:
-            print_notice(f"not all runs can be read ({error}); `harness report` completes the tables later")
+            print_notice(f"some runs cannot be read ({error}); run `harness report` later to complete the tables")
             return [], self._read_records()
         return runs, sync_results(self.selection.expansions, runs, self.site)
 
@@ -470,11 +469,11 @@ class Study:
             )
 
     def _require_home(self) -> None:
-        if self._source:  # its definitions may hold anybody's code
-            raise ConfigError("a study with a `source` only reads results", "leave it out to execute runs")
+        if self._source:  # its definitions may contain untrusted code
+            raise ConfigError("a study with a `source` is read-only", "remove `source` to start runs")
 
     def save(self, plan: Plan, *, only_named: bool = False) -> None:
-        """Save the custom experiments as `run` does, and say what this changes; `plan` is that of `check`."""
+        """Save the custom experiments as `run` does, and print what changed. `plan` comes from `check`."""
         for expansion in self.selection.expansions:
             experiment = self.selection.experiments[expansion.table]
             is_named = "name" in experiment.origins or experiment.was_saved or experiment.files
@@ -484,30 +483,30 @@ class Study:
             if earlier := _save(experiment, expansion):
                 runs = [run for run in plan.runs if expansion.table in run.tables]
                 new = sum(run.status == "missing" for run in runs)
-                line += f": {new} of {len(runs)} runs are new; the earlier definition is {display_path(earlier)}"
+                line += f": {new} of {len(runs)} runs are new; the previous definition is in {display_path(earlier)}"
             self._say(line)
             for sentence in describe_size_differences(expansion):
                 self._say(f"{expansion.name}: {sentence}")
-            # from now on, an edit of its files reaches neither its tables nor the winners of its search
+            # use the saved copies, so that later edits affect neither the tables nor a search's final runs
             saved = FileCopies().refer_to_copies(experiment, experiments_folder() / experiment.name)
             self._selection = self.selection.with_definition(replace(saved, was_saved=True))
 
     def _add_winners(self) -> bool:
-        """Select for each search the experiment that tests its winners; return whether there is any search."""
+        """Add an experiment that tests the best trials of each search; return whether there was a search."""
         expansions = {one.table: one for one in self.selection.expansions}
         searches = [one for one in self.experiments if one.search]
         for search in searches:
             best = declare_best(search, expansions[search.id], self._read_records())
             self._selection = self.selection.with_experiment(best)
             (expansion,) = (one for one in self.selection.expansions if one.table == best.id)
-            if list_changes(search) is not None and not is_superseded(search):  # another command may have its name
+            if list_changes(search) is not None and not is_superseded(search):  # another command may reuse the name
                 _save(best, expansion)
             self._say(describe_winners(expansion))
         return bool(searches)
 
 
 def _save(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
-    """Save an experiment, check the folder of its tables, and return the file of its earlier definition."""
+    """Save an experiment, check that its tables can be written, and return the file with its previous definition."""
     earlier = save_experiment(experiment, expansion)
     check_tables_writable(experiment_folder(experiment, expansion.profile))
     return earlier

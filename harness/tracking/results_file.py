@@ -1,6 +1,6 @@
-"""Export the results of runs to one file, and read them from it.
+"""Export run results to a single file, and read them back.
 
-Tables made from an exported file are identical to tables made from the records.
+An exported file gives the same table entries as the original records.
 The file is written atomically, and is always identical for the same runs. If its name ends in .gz, it is compressed.
 """
 
@@ -74,7 +74,7 @@ class ResultsFile(Results):
         return self._records.get(key)
 
     def state(self, key: str) -> str:
-        """Return the state of a run when it was exported; only its home could compare it with the datasets."""
+        """Return the run's state at export time. Checking it again would require the original datasets."""
         record = self.record(key)
         if record is None:
             return "pending"
@@ -98,7 +98,7 @@ class ResultsFile(Results):
 def write_results_file(
     path: Path, results: Results, keys: Iterable[str], commit: str, definitions: Mapping[str, str] | None = None
 ) -> int:
-    """Write everything that `results` contains about the runs in `keys` to a file, with experiments' definitions.
+    """Write the runs in `keys` and the experiment definitions to a file.
 
     Return how many runs were written.
     """
@@ -112,7 +112,7 @@ def write_results_file(
     def write(file: BinaryIO) -> None:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
         with zipped as out:
-            # each run gets a line of its own, so the outer braces are written by hand
+            # one run per line, so the outer braces are written by hand
             out.write(_dump_json(head).removesuffix("}").encode() + b', "runs": {')
             separator = "\n"
             for key, run in runs.items():
@@ -145,7 +145,7 @@ def _export_definition(name: str, text: str) -> dict[str, str]:
 
 def _export_run(record: Record, results: Results) -> dict[str, Any]:
     parts = {"stored": {"state": results.state(record.key)}, "record": asdict(record)}
-    # the thousands of points between the reports of a long training would be nearly all of the file
+    # skip the brief log entries, which would make up almost the whole file for a long run
     reports = [point for point in results.curve(record.key) if not point.is_brief]
     if reports:
         parts["curve"] = _points_to_columns(reports)
@@ -188,7 +188,7 @@ def _encode_non_finite(value: Any) -> Any:
 
 
 def _decode_non_finite(mapping: dict[str, Any]) -> Any:
-    # a dictionary there would be the definition of an experiment that happens to have this name
+    # a dict value would be the definition of an experiment that happens to have this name
     if mapping.keys() == {_NOT_FINITE} and not isinstance(mapping[_NOT_FINITE], dict):
         return float(mapping[_NOT_FINITE])
     return mapping
@@ -199,7 +199,7 @@ def _dump_json(value: Any) -> str:
 
 
 def _digest(run: dict[str, Any]) -> str:
-    """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
+    """Return a hash of a run's exported data, used to detect corruption."""
     content = _dump_json(_encode_non_finite({part: run[part] for part in run if part != "digest"}))
     return hashlib.sha256(content.encode()).hexdigest()[:16]
 
@@ -209,7 +209,7 @@ def _read_checked(path: Path) -> dict[str, Any]:
     where = display_path(path)
     raw = _parse_json(_read_bytes(path), where)
     if not isinstance(raw, dict) or "form" not in raw:
-        raise ConfigError(f"{where} is not a results file; `harness export results` writes one")
+        raise ConfigError(f"{where} is not a results file; create one with `harness export results`")
     if raw["form"] != FORMAT_VERSION:
         raise ConfigError(
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
@@ -221,11 +221,11 @@ def _read_checked(path: Path) -> dict[str, Any]:
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")
     for key, run in raw["runs"].items():
         if not _matches_digest(run):
-            raise ConfigError(f"{where}: runs.{key}: is damaged, its digest differs; export the results again")
+            raise ConfigError(f"{where}: runs.{key}: is damaged (digest mismatch); export the results again")
     for name, definition in raw["definitions"].items():
         text = definition.get("text") if isinstance(definition, dict) else None
         if not isinstance(text, str) or definition != _export_definition(name, text):
-            raise ConfigError(f"{where}: definitions.{name}: is damaged, its digest differs; export the results again")
+            raise ConfigError(f"{where}: definitions.{name}: is damaged (digest mismatch); export the results again")
     return raw
 
 

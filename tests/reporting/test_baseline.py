@@ -110,7 +110,7 @@ def test_an_interval_around_zero_has_no_sign() -> None:
 
 
 @pytest.mark.parametrize("fate", ["pending", "failed"])
-def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
+def test_a_seed_without_a_partner_is_reported_and_kept(fate: str) -> None:
     table = build(state=lambda cell, seed: fate if (cell, seed) == ("simclr", 2) else "done", differences=True)
     truth = stats.ttest_ind(BYOL[:3], SIMCLR[:2], equal_var=False).confidence_interval()
     difference = table.differences["byol", TOP1]
@@ -123,7 +123,7 @@ def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
     assert set(legend_lines(table)) - set(legend_lines(paired)), "the legend explains the remark"
 
 
-def test_a_diverged_seed_is_said_and_counts_as_chance() -> None:
+def test_a_diverged_seed_is_reported_and_counts_as_chance() -> None:
     table = build(state=lambda cell, seed: "diverged" if (cell, seed) == ("byol", 1) else "done")
     difference = table.differences["byol", TOP1]
     assert difference.by_seed[1] == pytest.approx(0.1 - SIMCLR[1])
@@ -163,7 +163,7 @@ def test_plus_minus_as_the_standard_deviation() -> None:
 
 
 @needs_pdflatex
-def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_told(tmp_path: Path) -> None:
+def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_mentioned(tmp_path: Path) -> None:
     table = build(state=lambda cell, seed: "failed" if (cell, seed) == ("byol", 2) else "done", differences=True)
     write_table(table, tmp_path)
     text = r"\input{table5b}"

@@ -51,7 +51,7 @@ def judge(tables: Mapping[str, Table]) -> dict[tuple[str, ...], Judgement]:
 
 
 def test_golden_verdicts() -> None:
-    """Check the words of each kind of verdict; test_markdown.py says how to write them again."""
+    """Check the wording of each verdict. See test_markdown.py for how to regenerate the golden file."""
     path = Path(__file__).with_name("golden_verdicts.json")
     if os.environ.get("HARNESS_WRITE_GOLDEN"):
         path.write_text(json.dumps(VERDICTS, indent=2) + "\n")

@@ -1,4 +1,4 @@
-"""Check how results are collected if several fine-tunings are compared and only the best one is tested."""
+"""Check how results are collected if several fine-tuning runs are compared and only the best one is tested."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ EIGHT = expand_table("8", "laptop", cell="byol")
 
 
 def replicate() -> CellReplicate:
-    """Return the runs for BYOL in Table 8 at the laptop profile: pretraining, two fine-tunings, choice of the best."""
+    """Return the runs for BYOL in Table 8 (laptop profile): pretraining, two fine-tuning runs, and the selection."""
     (only,) = EIGHT.replicates
     return only
 
@@ -46,7 +46,7 @@ def store(**states: str) -> MemoryStore:
 def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
     states: dict[str, str], state: str, top1: float | None
 ) -> None:
-    """Check that a failed fine-tuning makes its cell `failed` until the best fine-tuning has been selected.
+    """Check that a failed fine-tuning run makes its cell `failed` until the best run has been selected.
 
     If a fine-tuning diverges, the cell stays `pending`, because another fine-tuning can still be selected.
     """

@@ -1,4 +1,4 @@
-"""Check the LaTeX of tables by reading it, and by what pdflatex makes of it."""
+"""Check the LaTeX of tables by parsing it and by compiling it with pdflatex."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from tests.support.memory_store import MemoryStore, make_record
 
 pytestmark = pytest.mark.slow
 SEED_NOISE = 0.15
-COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
+COLLAPSED_BELOW = 6  # the papers print no diagnostics, so collapse is inferred from accuracy
 
 
 @pytest.fixture(scope="module")

@@ -226,9 +226,9 @@ def test_the_interval_covers_the_true_difference(spread: float, most: float, see
         ([63.4] * 3, None, "close"),  # in binary, 64.4 - 63.4 is slightly more than 1
         ([63.3] * 3, None, "different"),
         ([65.5] * 3, None, "different"),
-        ([60.0, 62.0, 64.0], None, "includes zero"),
-        ([60.0] * 3, 13.4, "includes zero"),
-        ([63.0], None, "includes zero"),
+        ([60.0, 62.0, 64.0], None, "inconclusive"),
+        ([60.0] * 3, 13.4, "inconclusive"),
+        ([63.0], None, "inconclusive"),
         ([62.9], None, "different"),
     ],
 )
@@ -238,7 +238,7 @@ def test_a_different_number_is_beyond_a_point_and_the_noise(
     assert judge_number(ours, PaperNumber(mean=64.4, half_range=half_range)).name == name
 
 
-@pytest.mark.parametrize(("signs", "name"), [((1, 1, -1), "includes zero"), ((-1, -1, -1), "different")])
+@pytest.mark.parametrize(("signs", "name"), [((1, 1, -1), "inconclusive"), ((-1, -1, -1), "different")])
 def test_huge_results_get_a_verdict(signs: tuple[int, ...], name: str) -> None:
     """Check that results whose sum or spread is too large for a float do not end the report."""
     assert judge_number([sign * sys.float_info.max for sign in signs], PaperNumber(mean=72.5)).name == name

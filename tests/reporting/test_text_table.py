@@ -1,4 +1,4 @@
-"""Check what a reader sees in a table: caption, heads, labels, numbers, signs, bold type and legend."""
+"""Check what a reader sees in a table: caption, headings, labels, numbers, marks, bold type and legend."""
 
 from __future__ import annotations
 
