@@ -30,7 +30,6 @@ from harness.reporting.text_table import (
     select_signed_marks,
     split_at_point,
 )
-from harness.reporting.winners import EXTEND_RANGE
 
 LATEX_PACKAGES = "booktabs,amssymb,graphicx"
 BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a paper often has its own references.bib
@@ -163,9 +162,8 @@ def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
 
 def _render_legend(table: Table) -> list[str]:
     layout = table.layout
-    legend = [line for line in legend_lines(table) if not line.endswith(EXTEND_RANGE)]
     # no line break between a symbol and its meaning
-    lines = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend]
+    lines = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend_lines(table)]
     if layout.source:
         lines.append(cite_source(layout.source))
     if layout.citations:

@@ -28,6 +28,7 @@ ADVICE = {  # appended to warnings, and never written to LaTeX
     UNMEASURED: "To retrain these runs, add --redo-changed to harness run.",
     MEANINGS["grid_edge"]: "Consider extending the grid (e.g. evaluate.learning_rates).",
 }
+EXTEND_RANGE = "Consider extending the range."
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper reports no output std, so collapse is inferred from accuracy
 MOST_WARNED_ROWS = 3
 
@@ -102,6 +103,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     names_by_problem["Settings differ from the paper's (see the notes)"] = name_cells(replaced)
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
+    warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.layout.range_warnings]
     for problem, names in names_by_problem.items():
         if len(names) > MOST_WARNED_ROWS:
             names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]

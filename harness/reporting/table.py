@@ -48,7 +48,6 @@ from harness.reporting.statistics import (
     summarize_seeds,
     wilson_interval,
 )
-from harness.reporting.winners import EXTEND_RANGE
 from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts
 from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
@@ -197,10 +196,9 @@ def select_cells(table: Table, cells: Collection[str]) -> Table:
     selected = set(cells)
     if selected.issuperset(number.cell for number in table.expected_numbers):
         return table
-    legend = tuple(line for line in table.layout.legend if not line.endswith(EXTEND_RANGE))
     return replace(
         table,
-        layout=replace(table.layout, legend=legend),
+        layout=replace(table.layout, range_warnings=()),
         numbers={place: one for place, one in table.numbers.items() if one.cell in selected},
         differences={place: one for place, one in table.differences.items() if one.number.cell in selected},
         conclusions={pair: line for pair, line in table.conclusions.items() if selected.issuperset(pair)},

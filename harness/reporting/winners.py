@@ -13,8 +13,6 @@ from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
 from harness.tracking.results import Results
 
-EXTEND_RANGE = "Consider extending the range."  # legend lines that end with this advice are omitted from LaTeX
-
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
     """Return the validation score of each finished cell as `score_cells` does, so that higher is better."""
@@ -61,9 +59,7 @@ def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list
             if edge := _name_edge(value, tried):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
-            lines.append(
-                f"{title_row(experiment, cells[0])} scores best with {join_words(edges)} tried. {EXTEND_RANGE}"
-            )
+            lines.append(f"{title_row(experiment, cells[0])} scores best with {join_words(edges)} tried.")
     return lines
 
 

@@ -43,7 +43,8 @@ def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results
         test="chosen" if trials.snapshot_groups else "all",
         baseline=baseline.row if baseline else experiment.baseline,
         caption="",
-        legend=(*experiment.legend, _describe_search(search, trials), *describe_edges(trials, winners)),
+        legend=(*experiment.legend, _describe_search(search, trials)),
+        notes=(*experiment.notes, *describe_edges(trials, winners)),
         labels={name: text for name, text in experiment.labels.items() if name in labelled},
     )
 

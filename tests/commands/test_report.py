@@ -16,9 +16,8 @@ from harness.config.expand import expand_table
 from harness.core.errors import UserError
 from harness.core.version import VERSION
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.notes import MEANINGS, describe_origin, list_warnings
+from harness.reporting.notes import EXTEND_RANGE, MEANINGS, describe_origin, list_warnings
 from harness.reporting.paper import DEBIAN_PACKAGE, compile_pdf
-from harness.reporting.winners import EXTEND_RANGE
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_version import UNKNOWN_FILES, code_digest

@@ -128,12 +128,10 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
         return layout
     scores = score_cells(expansion, frame)
     winners = find_winners(expansion, scores)
-    layout = replace(layout, winners=winners)
     edges = describe_edges(expansion, winners)
-    if layout.validation_metric in layout.metrics:
-        layout = replace(layout, legend=(*layout.legend, *edges))
-    else:  # the table chooses nothing, but its winners have macros
-        layout = replace(layout, notes=(*layout.notes, *edges))
+    layout = replace(layout, winners=winners, notes=(*layout.notes, *edges))
+    if layout.validation_metric in layout.metrics:  # otherwise the table selects nothing, and only macros use winners
+        layout = replace(layout, range_warnings=tuple(edges))
     if not _shows_trials(expansion.experiment):
         return layout
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in layout.rows))

@@ -139,6 +139,7 @@ class TableLayout:
         validation_metric: the metric by which winners are chosen; empty if there is none.
         hidden_cells: the cells whose test results are not shown.
         winners: the cell with the best validation score, once known: overall (key `best`) and per row (by row id).
+        range_warnings: a sentence for each winner that has the smallest or largest value tried.
 
     """
 
@@ -179,6 +180,7 @@ class TableLayout:
     validation_metric: str = ""
     hidden_cells: tuple[str, ...] = ()
     winners: dict[str, str] = field(default_factory=dict)
+    range_warnings: tuple[str, ...] = ()
 
     @property
     def has_paper(self) -> bool:
