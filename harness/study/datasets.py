@@ -7,7 +7,7 @@ from itertools import chain
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import title_dataset
-from harness.config.profile import read_profile
+from harness.config.profile import Profile
 from harness.config.site_settings import data_folder
 from harness.core.errors import DataError
 from harness.core.text import Say, pluralize, print_notice
@@ -24,10 +24,12 @@ def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
     if IMAGE_COUNT_TABLE not in tables:
         return {}
-    file, _ = read_profile(profile)
-    if not file.synthetic_datasets:
-        return {name: name for name in COUNTED_DATASETS}
-    return {name: file.datasets.get(name, name + SYNTHETIC_SUFFIX) for name in COUNTED_DATASETS}
+    replacements: dict[str, str] = {}
+    for file, _ in Profile.read(profile).files:
+        replacements = file.datasets | replacements
+        if file.synthetic_datasets:
+            return {name: replacements.get(name, name + SYNTHETIC_SUFFIX) for name in COUNTED_DATASETS}
+    return {name: name for name in COUNTED_DATASETS}
 
 
 def inspect_datasets(tables: Iterable[str], profile: str, site: Site, runs: Sequence[NeededRun]) -> PreparedDatasets:

@@ -123,11 +123,13 @@ def test_table_10_has_the_sizes_of_the_synthetic_datasets_before_they_are_genera
     assert {row["verdict"] for row in rows.values()} == {""}
 
 
-def test_table_10_counts_and_names_the_digits_where_they_replace_imagenet() -> None:
-    assert main(["report", "table10"]) == 0
-    rows = counted("laptop")
+@pytest.mark.parametrize("profile", ["laptop", "derived"])
+def test_table_10_counts_and_names_the_digits_where_they_replace_imagenet(profile: str) -> None:
+    Path("experiments/profiles/derived.yaml").write_text("extends: laptop\ndescription: a custom profile\n")
+    assert main(["report", "table10", "--profile", profile]) == 0
+    rows = counted(profile)
     assert [float(rows["imagenet", what]["ours"]) for what in ("classes", "test")] == [10, 500]
-    assert "digits" in Path("tables/built/laptop/table10.tex").read_text()
+    assert "digits" in Path(f"tables/built/{profile}/table10.tex").read_text()
 
 
 def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
