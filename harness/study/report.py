@@ -165,7 +165,7 @@ def write_report(
         )
 
     judgements = judge_findings(judged) if judged else []
-    printed = _narrow_to_selected_cells(selection, {name: tables[name] for name in written})
+    printed = narrow_to_selected_cells(selection, {name: tables[name] for name in written})
     for name, paths in written.items():
         advice: list[str] = []
         if not selection.experiments[name].is_packaged:
@@ -180,7 +180,7 @@ def write_report(
         report.add_files("figure", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"figures skipped (no results yet): {', '.join(empty)}")
-    _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), printed)
+    _warn_of_findings(report, judgements, narrow_to_selected_cells(selection, judged), printed)
     _add_findings(report, judgements, selection.profile, folders, kept)
     if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
@@ -200,7 +200,7 @@ def _add_findings(
         report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
-def _narrow_to_selected_cells(selection: Selection, tables: Mapping[str, Table]) -> Mapping[str, Table]:
+def narrow_to_selected_cells(selection: Selection, tables: Mapping[str, Table]) -> Mapping[str, Table]:
     """Return the tables as the terminal shows them: with `--cell`, only the selected cells."""
     if not selection.patterns:
         return tables
@@ -322,13 +322,13 @@ def write_paper(
             shown[name] = table
         elif is_named or table.has_results:
             unfinished.append(name)
-    for table in _narrow_to_selected_cells(selection, shown).values():
+    for table in narrow_to_selected_cells(selection, shown).values():
         _add_warnings(report, table)
     if unfinished:
         report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
 
     judgements = judge_findings(judged or tables)
-    _warn_of_findings(report, judgements, _narrow_to_selected_cells(selection, judged), shown)
+    _warn_of_findings(report, judgements, narrow_to_selected_cells(selection, judged), shown)
 
     figures = list(selection.figures)
     if selection.request.everything:

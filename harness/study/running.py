@@ -38,7 +38,7 @@ from harness.specs.code_file import CODE_PATHS, CODE_SOURCES
 from harness.specs.method_file import check_required_packages
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets
-from harness.study.report import build_tables, find_folders
+from harness.study.report import build_tables, find_folders, narrow_to_selected_cells
 from harness.study.selection import Selection
 from harness.study.sync import BackgroundSync
 from harness.study.unused_settings import refuse_unused_settings
@@ -149,7 +149,8 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set
         if has_a_seed and awaits_more and name not in with_a_seed:
             with_a_seed.add(name)
             if len(selection.tables) == 1:
-                for line in render_markdown(table).split("\n"):
+                selected = narrow_to_selected_cells(selection, tables).get(name, table)
+                for line in render_markdown(selected).split("\n"):
                     say(line)
             say(f"first seed complete; later seeds will update {display_path(folders[name] / table.layout.name)}.md")
 
