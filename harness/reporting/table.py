@@ -258,14 +258,14 @@ def _describe_seeds(table: Table) -> str:
 def _explain_spread(table: Table, numbers: Sequence[CellNumber]) -> str:
     if numbers[0].shows_std:
         if any(number.paper and number.paper.half_range for number in table.numbers.values()):
-            return "standard deviation (published: half the range)"
+            return "standard deviation (published: half the min-max range)"
         return "standard deviation"
     units = {get_metric(number.metric).unit for number in numbers if not table.layout.is_diagnostic(number.metric)}
     if units == {"percent"}:
-        return f"half the range if above {MAX_HIDDEN_HALF_RANGE}"
+        return f"half the min-max range, shown if over {MAX_HIDDEN_HALF_RANGE}"
     if "percent" in units:
-        return f"half the range (for percentages, only if above {MAX_HIDDEN_HALF_RANGE})"
-    return "half the range"
+        return f"half the min-max range (for percentages, shown if over {MAX_HIDDEN_HALF_RANGE})"
+    return "half the min-max range"
 
 
 def take_papers_shape(table: Table) -> Table:
