@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Unpack
 import pandas as pd
 
 from harness.config.experiment import Experiment
-from harness.config.modifiers import Modifiers, Reference, modify_experiment, to_plain, use_full_names
 from harness.config.names import is_file_name
+from harness.config.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
 
 
 @hide_working_folder()
-def experiment(target: Target | None = None, **modifiers: Unpack[Modifiers]) -> Experiment:
+def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> Experiment:
     """Load a method, table, recipe, YAML file or saved experiment, and apply the options of `harness run` to it.
 
     Nothing is saved. Pass the result to `Study`, which validates it for a profile, and plans or runs it.
     """
     importer = Importer("laptop", print_line, executes=not is_file_name(str(target)))
-    targets, changes = parse_input([target or Experiment()], modifiers)
+    targets, changes = parse_input([target or Experiment()], options)
     found, figures, _ = read_targets(targets, importer)
     if len(found) != 1 or figures:
         raise ConfigError(

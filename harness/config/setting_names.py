@@ -361,12 +361,12 @@ def _as_list(value: Any) -> list[Any]:
     return list(value) if isinstance(value, list | tuple) else [value]
 
 
-def name_evaluation_settings(modifiers: Mapping[str, Any]) -> dict[str, Any]:
+def name_evaluation_settings(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return options in which short names refer to evaluation settings, as in `harness evaluate`."""
     kept = (EVALUATION_PREFIX, *(f"{section}." for section in _SECTIONS if section != "data"))
-    prefixed = dict(modifiers)
+    prefixed = dict(options)
     for key in ("set", "grid", "paired", "over"):
-        if isinstance(values := modifiers.get(key), Mapping):
+        if isinstance(values := options.get(key), Mapping):
             prefixed[key] = {
                 word if word.startswith(kept) else EVALUATION_PREFIX + word: value for word, value in values.items()
             }

@@ -27,20 +27,20 @@ from harness.config.experiment import (
     table_ids,
 )
 from harness.config.method_names import find_method, list_methods
-from harness.config.modifiers import (
-    Reference,
-    choose_probe,
-    modify_experiment,
-    parse_modifiers,
-    to_plain,
-    use_full_names,
-)
 from harness.config.names import (
     PAPER_PROFILE,
     experiment_file_names,
     is_file_name,
     read_experiment_file,
     short_name,
+)
+from harness.config.options import (
+    Reference,
+    choose_probe,
+    modify_experiment,
+    parse_options,
+    to_plain,
+    use_full_names,
 )
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
@@ -155,10 +155,10 @@ def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -
 
 
 def select_experiments(
-    targets: Sequence[Target], modifiers: Mapping[str, Any], importer: Importer, source: Source | None = None
+    targets: Sequence[Target], options: Mapping[str, Any], importer: Importer, source: Source | None = None
 ) -> Selection:
     """Apply options to targets. Skip incompatible targets with a warning, or raise ConfigError if none is left."""
-    targets, changes = parse_input(targets, modifiers, source)
+    targets, changes = parse_input(targets, options, source)
     named, figure_names, everything = read_targets(targets, importer, source)
     is_modified = _changes_runs(changes)
     refusals: Refusals = {}
@@ -203,16 +203,16 @@ def select_experiments(
 
 
 def parse_input(
-    targets: Sequence[Target], modifiers: Mapping[str, Any], source: Source | None = None
+    targets: Sequence[Target], options: Mapping[str, Any], source: Source | None = None
 ) -> tuple[list[Target], dict[str, Any]]:
     """Return the targets and the parsed options; a method among the targets means the same as `--method`."""
     saved = _list_saved(source)
     methods = [one for one in targets if one not in saved and _names_method(one)]
     others = [one for one in targets if one not in methods]
     if methods:
-        further = to_plain(modifiers.get("method") or [], "method")
-        modifiers = {**modifiers, "method": methods + (further if isinstance(further, list) else [further])}
-    changes = parse_modifiers(modifiers)
+        further = to_plain(options.get("method") or [], "method")
+        options = {**options, "method": methods + (further if isinstance(further, list) else [further])}
+    changes = parse_options(options)
     if not others and changes.keys() & {"methods", "encoders"}:
         others = [Experiment()]
     return others, changes

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Unpack
 from harness.config.cells import BEST_CELL
 from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.experiment import Experiment
-from harness.config.modifiers import Modifiers, Reference
 from harness.config.names import is_file_name
+from harness.config.options import Reference, RunOptions
 from harness.config.profile import read_profile
 from harness.config.saving import (
     FileCopies,
@@ -125,7 +125,7 @@ class Study:
         cell: the cells to run and print, with shell-style wildcards, or `best`. The files always contain all cells.
         source: a results file or the address of an MLflow store, which is read instead of HARNESS_HOME.
         say: called with each progress message. Warnings go to stderr.
-        modifiers: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
+        options: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
 
     """
 
@@ -138,11 +138,11 @@ class Study:
         cell: str | Sequence[str] = (),
         source: Reference | None = None,
         say: Say = print_line,
-        **modifiers: Unpack[Modifiers],
+        **options: Unpack[RunOptions],
     ) -> None:
         self.profile = profile
         self._say = say
-        self._modifiers = modifiers
+        self._options = options
         self._request: Request | None = None
         self._targets: list[Target] = []
         if isinstance(targets, Request):
@@ -170,7 +170,7 @@ class Study:
             selection = select_request(self._request, self.profile)
         else:
             with self._use_datasets():
-                selection = select_experiments(self._targets, self._modifiers, self._importer, self._source)
+                selection = select_experiments(self._targets, self._options, self._importer, self._source)
         if self._source:
             self._source.select([one.name for one in selection.expansions])
         else:

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_rows, vary_rows
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import Experiment, format_yaml, read_experiment, table_ids
-from harness.config.modifiers import modify_experiment, parse_modifiers
+from harness.config.options import modify_experiment, parse_options
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic.spec import LogisticSpec
@@ -276,7 +276,7 @@ VALUES = st.one_of(
 
 def read(**options: Any) -> Experiment:
     """Return a recipe with the given options applied."""
-    return modify_experiment(Experiment(recipe="byol_r50_300ep"), parse_modifiers({"name": "mine", **options}))
+    return modify_experiment(Experiment(recipe="byol_r50_300ep"), parse_options({"name": "mine", **options}))
 
 
 def list_cells(experiment: Experiment) -> list[DeclaredCell]:

@@ -111,8 +111,8 @@ def test_each_winner_meets_the_winner_of_the_baseline(write: Callable[..., Recor
     simclr_low, simclr_high, byol_low, byol_high = rows["cell"]
     finish(write, "mine", {byol_low: 60, byol_high: 70, simclr_low: 65, simclr_high: 50})
 
-    def list_pairs(**modifiers: str) -> set[tuple[str, str, float]]:
-        results = harness.results("mine", **modifiers).dropna(subset="difference")
+    def list_pairs(**options: str) -> set[tuple[str, str, float]]:
+        results = harness.results("mine", **options).dropna(subset="difference")
         return set(zip(results["cell"], results["baseline"], results["difference"], strict=True))
 
     assert list_pairs() == {(byol_high, simclr_low, 5)}, "another difference would give away a hidden test result"

@@ -85,9 +85,9 @@ def write_method(weight: float = 1.0, comment: str = "") -> None:
     Path("settings.py").write_text(f'WEIGHT = {weight}{comment}\nAPI_KEY = "hunter2"\n')
 
 
-def list_pretrainings(*targets: str, **modifiers: Any) -> dict[str, Any]:
+def list_pretrainings(*targets: str, **options: Any) -> dict[str, Any]:
     """Return the spec of each cell's pretraining."""
-    runs = harness.Study(targets, **modifiers).plan().plan.runs
+    runs = harness.Study(targets, **options).plan().plan.runs
     return {run.cells[0].partition(":")[2]: run.spec for run in runs if run.kind == "pretrain"}
 
 

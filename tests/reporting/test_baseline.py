@@ -34,9 +34,9 @@ SIMCLR = (69.1, 70.0, 68.0, 69.5, 69.0)
 RECORDED = CHECKOUT / "docs/results/laptop.json.gz"
 
 
-def build(name: str = "5b", state: StateRule = always_done, **modifiers: Any) -> Table:
+def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> Table:
     """Return a table at the paper's scale in which SimCLR's cells have one series of scores, and the others another."""
-    selection = Study(name, profile="imagenet", **modifiers).selection
+    selection = Study(name, profile="imagenet", **options).selection
     results = GeneratedResults(
         selection.expansions, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
     )
@@ -72,7 +72,7 @@ def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "modifiers", "place", "verdict"),
+    ("name", "options", "place", "verdict"),
     [
         ("5b", {}, ("byol", TOP1), "same sign"),
         ("5b", {"baseline": "byol"}, ("simclr", TOP1), "same sign"),
@@ -83,9 +83,9 @@ def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
     ],
 )
 def test_a_verdict_compares_our_interval_with_the_published_sign(
-    name: str, modifiers: dict[str, Any], place: tuple[str, str], verdict: str
+    name: str, options: dict[str, Any], place: tuple[str, str], verdict: str
 ) -> None:
-    difference = build(name, **modifiers).differences[place]
+    difference = build(name, **options).differences[place]
     assert difference.ours is not None
     assert difference.verdict == (verdict and VERDICTS[verdict])
     assert difference.is_significant == verdict.endswith("sign")
@@ -148,12 +148,12 @@ def test_only_equal_conditions_are_compared(table: str, cell: str, partner: str 
 
 
 @pytest.mark.parametrize(
-    ("name", "modifiers", "hint"),
+    ("name", "options", "hint"),
     [("5b", {"baseline": "simclrr"}, "'simclr'"), ("5a", {"differences": True}, "--baseline")],
 )
-def test_mistakes_are_refused(name: str, modifiers: dict[str, Any], hint: str) -> None:
+def test_mistakes_are_refused(name: str, options: dict[str, Any], hint: str) -> None:
     with pytest.raises(ConfigError, match=hint):
-        Study(name, **modifiers)
+        Study(name, **options)
 
 
 def test_plus_minus_as_the_standard_deviation() -> None:

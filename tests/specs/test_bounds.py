@@ -96,8 +96,8 @@ def list_wrong_numbers(key: str, length: int) -> list[float]:
     return wrong
 
 
-def expand(**modifiers: Any) -> Any:
-    return Study(RECIPE, **modifiers).selection.expansions[0].replicates[0]
+def expand(**options: Any) -> Any:
+    return Study(RECIPE, **options).selection.expansions[0].replicates[0]
 
 
 def names_option_and_number(error: ConfigError, key: str, number: float) -> bool:

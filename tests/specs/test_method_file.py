@@ -178,9 +178,9 @@ def test_the_untrained_row_follows_the_recipe() -> None:
     assert trained.encoder.architecture == untrained.encoder.architecture == ("resnet_tiny", 2, "batch")
 
 
-def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:
+def probes(method: str, profile: str, **options: Any) -> list[Any]:
     """Return the evaluations of an example method, of BYOL and, with a small profile, of the untrained encoder."""
-    study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **modifiers)
+    study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **options)
     return [one.evaluation_config for one in study.selection.expansions[0].replicates]
 
 

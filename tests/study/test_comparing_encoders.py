@@ -14,7 +14,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import Experiment
-from harness.config.modifiers import modify_experiment
+from harness.config.options import modify_experiment
 from harness.config.smoke_test import shorten_for_smoke_test
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run

@@ -49,7 +49,7 @@ TARGETS = {
     "saved": "saved",
 }
 COMMANDS = ("run", "plan", "smoke-test", "doctor", "status", "report")
-MODIFIERS: dict[str, Any] = {
+OPTIONS: dict[str, Any] = {
     "grid": {"optimizer.weight_decay": [0.1, 0.2]},
     "method": ["byol", EXAMPLE_METHODS["vicreg"]],
     "data": "cifar10",
@@ -104,13 +104,13 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("modifier", "target"),
-    soak_except(product(MODIFIERS, MODIFIED_TARGETS), *zip(MODIFIERS, MODIFIED_TARGETS, strict=True)),
+    ("option", "target"),
+    soak_except(product(OPTIONS, MODIFIED_TARGETS), *zip(OPTIONS, MODIFIED_TARGETS, strict=True)),
 )
-def test_every_target_takes_every_option(modifier: str, target: str) -> None:
+def test_every_target_takes_every_option(option: str, target: str) -> None:
     """Check that an option gives new runs, and that the table has a number for each of their cells."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
-    study = Study(target, **{modifier: MODIFIERS[modifier]})
+    study = Study(target, **{option: OPTIONS[option]})
     assert study.plan().plan.specs.keys() - Study(target).plan().plan.specs.keys()
     (table,) = study.report().tables.values()
     assert set(table.cells) >= pretrainings(study).keys()

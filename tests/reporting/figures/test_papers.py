@@ -37,8 +37,8 @@ from tests.support.tiers import soak_except
 
 
 @cache
-def select(figure: str, profile: str = "imagenet", **modifiers: Any) -> Selection:
-    return Study(f"figure{figure}", profile=profile, **modifiers).selection
+def select(figure: str, profile: str = "imagenet", **options: Any) -> Selection:
+    return Study(f"figure{figure}", profile=profile, **options).selection
 
 
 def draw(selection: Selection, state: Callable[[str, int], str] = always_done, results: Any = None) -> Drawing | None:

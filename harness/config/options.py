@@ -45,7 +45,7 @@ _FILES_TO_WRITE = {
 Reference = str | os.PathLike[str]
 
 
-class Modifiers(TypedDict, total=False):
+class RunOptions(TypedDict, total=False):
     """The options of `harness run` that modify a target. See `Experiment` and `SearchConfig` for their meanings."""
 
     set: Mapping[str, Any]
@@ -95,12 +95,12 @@ def to_plain(value: Any, key: str) -> Any:
     return value
 
 
-def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
+def parse_options(options: Mapping[str, Any]) -> dict[str, Any]:
     """Convert options to the keys of an experiment file, with absolute paths."""
     changes = {}
-    for key, value in modifiers.items():
-        if key not in Modifiers.__annotations__:
-            raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "option"))
+    for key, value in options.items():
+        if key not in RunOptions.__annotations__:
+            raise ConfigError(unknown_name_message(key, RunOptions.__annotations__, "option"))
         plain = to_plain(value, key)
         if plain not in (None, [], {}):
             changes[key] = plain
@@ -121,7 +121,7 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment]) -> dict[str, Any]:
-    """Expand the setting names in the result of `parse_modifiers` to their full names in these targets."""
+    """Expand the setting names in the result of `parse_options` to their full names in these targets."""
     origins = _name_options(changes)
     with_settings = {key: value for key, value in changes.items() if key not in ("seeds", "first_seed")}
     scope = describe_scope(target.extend(with_settings, origins) for target in targets or [Experiment()])
@@ -130,7 +130,7 @@ def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment]) ->
 
 
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
-    """Apply the result of `parse_modifiers` to a target. Only a saved experiment keeps its name when modified."""
+    """Apply the result of `parse_options` to a target. Only a saved experiment keeps its name when modified."""
     changes = dict(changes)
     count = changes.pop("seeds", target.seed_count)
     first_seed = changes.pop("first_seed", None)
