@@ -154,7 +154,7 @@ def _describe_setup(table: Table) -> Iterator[str]:
     if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
         yield "Test results are shown only for each method's best validation score, once all its cells have finished."
     if layout.table == IMAGE_COUNT_TABLE:
-        yield f"Our numbers describe {'the toy data of this profile' if table.is_toy else 'the datasets prepared here'}."
+        yield f"Our numbers describe {'the toy datasets' if table.is_toy else 'the datasets prepared here'}."
     elif table.is_toy and layout.shows_paper:
         yield "Our numbers come from small runs on toy data. Neither the values nor the ranking need match the paper."
     if layout.table == AUGMENTATION_TABLE:
