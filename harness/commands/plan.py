@@ -64,7 +64,7 @@ def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = 
         _print_datasets(estimate.plan)
     if runs:
         _print_runs(estimate.plan)
-    print_lines(f"with `run`, {effect}" for effect in study.describe_saving())
+    print_lines(f"when run, {effect}" for effect in study.describe_saving())
     advise_on_toy_data(estimate.plan.expansions, print_line)
 
 

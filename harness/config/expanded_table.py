@@ -295,7 +295,7 @@ def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> li
     named = set(_SCALE_SETTINGS)
     for replicate in expansion.replicates:
         for one in replicate.converted:
-            by_setting.setdefault(one.setting, []).append(f"{value_to_label(one.paper)} by {value_to_label(one.here)}")
+            by_setting.setdefault(one.setting, []).append(f"{value_to_label(one.paper)} → {value_to_label(one.here)}")
             if one.is_own or not brief:
                 named.add(one.setting)
     parts = []
@@ -308,8 +308,8 @@ def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> li
             part += " and so on"
         parts.append(part)
     if rest := len(by_setting) - len(parts):
-        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')} (see the table's notes)")
-    return [f"The {expansion.profile} profile replaces {'; '.join(parts)}."] if parts else []
+        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')} (listed in the report's notes)")
+    return [f"The {expansion.profile} profile changes {'; '.join(parts)}."] if parts else []
 
 
 def describe_methods(expansion: ExpandedTable) -> list[str]:

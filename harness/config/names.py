@@ -29,7 +29,7 @@ _SINGULAR: dict[FileKind, str] = {
     "evaluations": "evaluation",
     "profiles": "profile",
     "tables": "table",
-    "views": "views file",
+    "views": "augmentation preset",
     "imported": "imported encoder",
 }
 # the path of a YAML or Python file; `views.yaml.first` selects one view of a file

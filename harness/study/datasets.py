@@ -82,7 +82,7 @@ def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
     waiting = inspect_datasets((), plan.profile, site, plan.runs).commands
     if waiting:
         commands = join_commands(set(chain.from_iterable(waiting.values())))
-        print_notice(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
+        print_notice(f"missing data for {pluralize(len(waiting), 'table cell')}; run {commands}")
 
 
 def find_absent_datasets(plan: Plan, site: Site) -> dict[str, DataError]:
