@@ -56,7 +56,7 @@ def plan(
 
 def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = False) -> None:
     print_cost(estimate)
-    _print_learning_rates(estimate.plan)
+    _print_hyperparameters(estimate.plan)
     if len(estimate.plan.expansions) > 1:
         _print_tables(estimate.plan)
     if details:
@@ -73,17 +73,17 @@ def print_cost(estimate: Estimate) -> None:
     print_lines(estimate.notes)
 
 
-def _print_learning_rates(plan: Plan) -> None:
-    """Print the peak learning rates of custom experiments. Unlike `lr`, they scale with the batch size."""
+def _print_hyperparameters(plan: Plan) -> None:
+    """Print the hyperparameters of custom experiments that can change with the batch size."""
     cells: dict[tuple[str, ...], list[str]] = {}
     for expansion in plan.expansions:
         for replicate in expansion.replicates:
             spec = replicate.pretraining
             if spec and not expansion.experiment.is_packaged and not expansion.declared[replicate.cell].repeats:
-                cells.setdefault(_describe_learning_rate(spec), []).append(replicate.cell)
+                cells.setdefault(_describe_hyperparameters(spec), []).append(replicate.cell)
     if not cells:
         return
-    table = text_table(["cell", "optimizer"], ["base lr", "batch size", "peak lr", "trust coefficient"])
+    table = text_table(["cell", "optimizer"], ["base lr", "batch size", "peak lr", "trust coefficient", "tau"])
     for row, names in cells.items():
         first, *others = dict.fromkeys(names)
         table.add_row(f"{first} and {len(others)} more" if others else first, *row)
@@ -91,11 +91,12 @@ def _print_learning_rates(plan: Plan) -> None:
     print_table(table)
 
 
-def _describe_learning_rate(spec: PretrainSpec) -> tuple[str, ...]:
+def _describe_hyperparameters(spec: PretrainSpec) -> tuple[str, ...]:
     optimizer = spec.optimizer
     peak = peak_learning_rate(optimizer.base_lr, spec.schedule.batch_size, optimizer.name)
     trust = f"{optimizer.trust_coefficient:.3g}" if optimizer.trust_coefficient else "-"
-    return optimizer.name, f"{optimizer.base_lr:.3g}", str(spec.schedule.batch_size), f"{peak:.3g}", trust
+    tau = f"{spec.objective.tau_base:.5g}" if spec.objective.tau_base else "-"
+    return optimizer.name, f"{optimizer.base_lr:.3g}", str(spec.schedule.batch_size), f"{peak:.3g}", trust, tau
 
 
 def _print_tables(plan: Plan) -> None:
