@@ -199,7 +199,9 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
         found += _list_other_meanings(word, scope)
     if len(found) > 1:
         candidates = join_words([f"'{name}'" for name in found], "or")
-        raise ConfigError(f"{where}: {word}: can mean {candidates}", "use the full name, or pass each one separately")
+        raise ConfigError(
+            f"{where}: {word}: can mean {candidates}", "use the full name; to change several, repeat the option"
+        )
     if found:
         return found[0]
     if is_evaluation or word.partition(".")[0] in _SECTIONS:

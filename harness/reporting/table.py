@@ -247,7 +247,7 @@ def _describe_seeds(table: Table) -> str:
     *fewer, most = sorted({number.seeds_required for number in numbers})
     seeds = "1 seed" if most == 1 else f"mean of {most} seeds"
     if fewer:
-        seeds += f" ({' or '.join(map(str, fewer))} in some cells)"
+        seeds = f"{fewer[0]} to {most} seeds per result"
     elif table.fewer_seeds:
         seeds += f" instead of {table.fewer_seeds[1]}"
     if most == 1:

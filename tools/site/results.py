@@ -10,7 +10,7 @@ from harness import Study
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.figures.paper_figure import draw_paper_figure
 from harness.reporting.markdown import escape_markdown, render_markdown
-from harness.reporting.notes import describe_origin, list_warnings
+from harness.reporting.notes import ADVICE, describe_origin, list_warnings
 from harness.reporting.table import Table
 from harness.study.report import Report
 from harness.tracking.results_file import ResultsFile
@@ -65,6 +65,8 @@ def describe_table(table: Table) -> Iterator[str]:
     yield f"### {table.layout.title}\n"
     yield render_markdown(table).removeprefix(f"**{escape_markdown(table.layout.title)}.** ")
     if warnings := list_warnings(table):
+        for advice in ADVICE.values():  # it is meant for the user who trained the runs
+            warnings = [warning.removesuffix(f" {advice}") for warning in warnings]
         yield "".join(f"- {escape_markdown(warning)}\n" for warning in warnings)
 
 

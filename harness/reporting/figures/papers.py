@@ -309,7 +309,7 @@ _FIGURES = (
     ),
     PaperFigure(
         figure="3a",
-        caption="Impact of the batch size (300 epochs)",
+        caption="Impact of the batch size",
         source=f"{BYOL_PAPER}, Figure 3a; its points are differences between numbers of Table 16",
         draw=draw_batch_sizes,
         cells={"16": name_cells(ABLATED_METHODS.values(), BATCH_SIZES)},
@@ -317,7 +317,7 @@ _FIGURES = (
     ),
     PaperFigure(
         figure="3b",
-        caption="Impact of removing image transformations (300 epochs)",
+        caption="Impact of removing image transformations",
         source=f"{BYOL_PAPER}, Figure 3b; its points are differences between numbers of Table 17",
         draw=draw_transformations,
         cells={"17": name_cells(ABLATED_METHODS.values(), TRANSFORMATIONS)},
