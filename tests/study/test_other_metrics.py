@@ -186,14 +186,14 @@ def test_a_real_run_reports_the_scores_of_the_better_model(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Of the two `sizes`, which are numbers of neighbours or of clusters, the second is far better."""
-    expected = set()
+    expected = {}
 
     def execute(run: Run, spec: KnnSpec) -> selection.EvaluationResult:
         features = run.open_features(spec.data.image_size)
         train = features.take(spec.data.train)
 
         def score(split: str, tried: list[int]) -> list[dict[str, float]]:
-            expected.add(measure(sizes[1], train, features.take(split)))
+            expected[spec.subject, split] = measure(sizes[1], train, features.take(split))
             return [{metric.name: measure(size, train, features.take(split))} for size in tried]
 
         tried = {str(size): size for size in sizes}
@@ -206,4 +206,4 @@ def test_a_real_run_reports_the_scores_of_the_better_model(
     run_here(RECIPE, *SHORT, "--name", "a")
     shown = read_table("a")
     assert set(shown["status"]) == {"complete"}
-    assert sorted(shown["ours"]) == pytest.approx(sorted(expected), abs=1e-3)
+    assert sorted(shown["ours"]) == pytest.approx(sorted(expected.values()), abs=1e-3)
