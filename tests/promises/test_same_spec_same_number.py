@@ -12,6 +12,7 @@ import json
 import pytest
 
 import harness
+from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.public_commands import SHORT, read_plan, read_scores, read_weights, run_here
 
@@ -52,9 +53,15 @@ def test_a_laptop_runs_one_seed_unless_more_are_asked_for(words: str, pretrainin
 
 @pytest.mark.slow
 def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
+    """This applies to a results directory. An exported file is final, so it shows every recorded seed."""
     recorded = CHECKOUT / "docs/results/laptop.json.gz"
-    assert set(harness.results("table5b", source=recorded)["seed"]) == {0, 1, 2}
-    assert set(harness.results("table19", source=recorded)["seed"]) == {0}, "it shares only some runs with Table 5b"
+    study = harness.Study(["table5b", "table19"], seeds=3)
+    keys = [run.key for run in study.plan().plan.runs]
+    for record in ResultsFile(recorded).list_records(keys):
+        study.site.runs.write(record)
+    assert set(harness.results("table5b")["seed"]) == {0, 1, 2}
+    assert set(harness.results("table19")["seed"]) == {0}, "it shares only some runs with Table 5b"
+    assert set(harness.results("table19", source=recorded)["seed"]) == {0, 1, 2}
 
 
 @pytest.mark.slow
