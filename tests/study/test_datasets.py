@@ -125,7 +125,9 @@ def test_table_10_has_the_sizes_of_the_synthetic_datasets_before_they_are_genera
 
 @pytest.mark.parametrize("profile", ["laptop", "derived"])
 def test_table_10_counts_and_names_the_digits_where_they_replace_imagenet(profile: str) -> None:
-    Path("experiments/profiles/derived.yaml").write_text("profile: derived\nextends: laptop\ndescription: mine\n")
+    Path("experiments/profiles/derived.yaml").write_text(
+        "profile: derived\nextends: laptop\ndescription: mine\nmachine: cpu\n"
+    )
     assert main(["report", "table10", "--profile", profile]) == 0
     rows = counted(profile)
     assert [float(rows["imagenet", what]["ours"]) for what in ("classes", "test")] == [10, 500]
