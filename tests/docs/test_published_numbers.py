@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import re
 from pathlib import Path
+from statistics import fmean
 
 import pytest
 
@@ -174,6 +175,17 @@ def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -
     assert abs(top1["simclr_variant"] - 60.43) < 1.5
     assert mentions(read_rows(CHECKOUT / "docs" / "benchmarks.md"), *(f"{value:.2f}" for value in top1))
     assert mentions(read_rows(CHECKOUT / "README.md"), f"{top1['simclr_variant']:.2f}")
+
+
+def test_the_recorded_simclr_losses_are_within_their_margin_of_the_published_log() -> None:
+    recorded = ResultsFile(RESULTS / "simclr_cifar.json.gz")
+    (key,) = recorded.keys()
+    points = [point for point in recorded.curve(key) if "pretrain.loss" in point.metrics]
+    for steps, published in ((range(1, 99), 6.204), (range(99, 196), 5.977)):
+        loss = fmean(point.metrics["pretrain.loss"] / 2 for point in points if point.step in steps)
+        assert abs(loss - published) < 0.1
+        for page in ("README.md", "docs/benchmarks.md"):
+            assert mentions(read_rows(CHECKOUT / page), f"{loss:.3f}")
 
 
 def test_the_published_encoders() -> None:
