@@ -100,8 +100,8 @@ def read_examples() -> list[str]:
 
 @pytest.mark.slow
 def test_the_documented_preprocessing_gives_the_features_of_evaluations(home: Path, tmp_path: Path) -> None:
-    prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
-    flowers = open_dataset("flowers-stand-in", tmp_path)
+    prepare_dataset("flowers-synthetic", tmp_path, lambda _: None)
+    flowers = open_dataset("flowers-synthetic", tmp_path)
     network = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER)
     store = FeatureCache(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.prepare("valid")

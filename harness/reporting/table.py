@@ -48,7 +48,7 @@ from harness.reporting.statistics import (
     summarize_seeds,
     wilson_interval,
 )
-from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts
+from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_version import find_changed_files, name_files
@@ -597,6 +597,5 @@ def _name_datasets(table: Table, cell: str) -> tuple[str, str]:
     if replaced is None:
         return "", ""
     ours = str(replaced.here)
-    return "synthetic data" if ours.endswith(SYNTHETIC_SUFFIX) else title_dataset(ours), title_dataset(
-        str(replaced.paper)
-    )
+    our_title = "synthetic data" if is_synthetic(ours) else title_dataset(ours)
+    return our_title, title_dataset(str(replaced.paper))

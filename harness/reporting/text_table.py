@@ -14,7 +14,7 @@ from harness.reporting.frame import MarkCounts
 from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, Row, cells_by_group
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, CellNumber, Difference
 from harness.reporting.table import Table, format_setting
-from harness.specs.datasets import SYNTHETIC_SUFFIX
+from harness.specs.datasets import is_synthetic
 from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import is_test_metric
@@ -349,7 +349,7 @@ def _name_dataset(table: Table, column: NumberColumn, side: Side) -> str:
 
 
 def _title_dataset(name: str) -> str:
-    return "synthetic" if name.endswith(SYNTHETIC_SUFFIX) else title_dataset(name)
+    return "synthetic" if is_synthetic(name) else title_dataset(name)
 
 
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:

@@ -1,7 +1,7 @@
 """Look up a dataset by name, and return its properties, such as the number of images.
 
 A plain name such as `food101` is a public dataset, which is defined in harness/data/readers/food101.py.
-`food101-stand-in` is a small synthetic dataset with the same folders and file formats. `food101-500px` has the same
+`food101-synthetic` is a small synthetic dataset with the same folders and file formats. `food101-500px` has the same
 images as `food101`, stored with their longer side limited to 500 pixels.
 
 Users can also prepare custom datasets under any other name. Their properties are read from their manifests, in the
@@ -33,7 +33,8 @@ from harness.core.from_dict import FIRST_NAME
 IMAGENET_MEAN = (0.485, 0.456, 0.406)
 IMAGENET_STD = (0.229, 0.224, 0.225)
 
-SYNTHETIC_SUFFIX = "-stand-in"
+SYNTHETIC_SUFFIX = "-synthetic"
+_OLD_SYNTHETIC_SUFFIX = "-stand-in"  # records and saved experiments from version 0.4 contain it
 SYNTHETIC_CLASSES = 5
 SYNTHETIC_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
@@ -181,7 +182,7 @@ def list_datasets(folder: Path | None = None) -> list[str]:
     """Return the names of all versions of the public datasets, and of the custom ones."""
     names = {*_local, *(find_prepared_datasets(folder) if folder else ())}
     for name in list_public_datasets():
-        names.update(_list_versions(name))
+        names.update(version for version in _list_versions(name) if not version.endswith(_OLD_SYNTHETIC_SUFFIX))
     return sorted(names)
 
 
@@ -237,7 +238,7 @@ def list_public_datasets() -> list[str]:
 
 def original_name(name: str) -> str:
     """Strip the suffix of a synthetic or resized version from a dataset name."""
-    return re.sub(rf"({SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
+    return re.sub(rf"({SYNTHETIC_SUFFIX}|{_OLD_SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
 
 
 def find_reader(name: str) -> DatasetReader:
@@ -251,6 +252,11 @@ def is_public(name: str) -> bool:
     return original in list_public_datasets() and name in _list_versions(original)
 
 
+def is_synthetic(name: str) -> bool:
+    """Return whether a name refers to the synthetic version of a public dataset."""
+    return is_public(name) and name.endswith((SYNTHETIC_SUFFIX, _OLD_SYNTHETIC_SUFFIX))
+
+
 def original_facts(name: str) -> DatasetFacts:
     """Return the properties of the original public dataset, even if a copy is prepared."""
     return _list_versions(original_name(name))[name]
@@ -262,7 +268,8 @@ def _list_versions(name: str) -> dict[str, DatasetFacts]:
     real = find_reader(name).FACTS
     versions = {name: real}
     if not real.is_toy:
-        versions[name + SYNTHETIC_SUFFIX] = _synthetic_facts(real)
+        for suffix in (SYNTHETIC_SUFFIX, _OLD_SYNTHETIC_SUFFIX):
+            versions[name + suffix] = _synthetic_facts(real)
     if real.store == "original" and real.record in ("class", "labels"):
         for side in LONGEST_SIDES_PX:
             versions[f"{name}-{side}px"] = replace(real, store=f"longest-side-{side}")

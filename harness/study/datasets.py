@@ -15,7 +15,7 @@ from harness.data.storage.dataset_names import command_to_prepare, list_commands
 from harness.launch.plan import NeededRun, Plan
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
-from harness.specs.datasets import MANIFEST, SYNTHETIC_SUFFIX, dataset_facts, is_public, list_datasets
+from harness.specs.datasets import MANIFEST, SYNTHETIC_SUFFIX, dataset_facts, is_public, is_synthetic, list_datasets
 
 _PREPARE_AGAIN = "pass the folder or parquet files to --data, or prepare them under a new name"
 
@@ -58,8 +58,8 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, runs: Sequ
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
-    is_synthetic = any(name.endswith(SYNTHETIC_SUFFIX) for name in counted.values())
-    return PreparedDatasets(counts, is_synthetic, commands, _describe_toy_datasets(counted) if is_synthetic else ())
+    has_synthetic = any(is_synthetic(name) for name in counted.values())
+    return PreparedDatasets(counts, has_synthetic, commands, _describe_toy_datasets(counted) if has_synthetic else ())
 
 
 def _describe_toy_datasets(counted: Mapping[str, str]) -> tuple[str, ...]:
@@ -67,7 +67,7 @@ def _describe_toy_datasets(counted: Mapping[str, str]) -> tuple[str, ...]:
     lines = [
         f"Our runs use {title_dataset(name)} instead of {title_dataset(cell)}."
         for cell, name in counted.items()
-        if not name.endswith(SYNTHETIC_SUFFIX)
+        if not is_synthetic(name)
     ]
     return (*lines, f"{'Every other' if lines else 'Every'} dataset is replaced by a small synthetic dataset.")
 

@@ -35,7 +35,7 @@ from harness.config.yaml_document import YamlDocument
 from harness.core.custom_code import is_saved_copy
 from harness.core.errors import DataError
 from harness.core.text import Say, print_notice
-from harness.specs.datasets import SYNTHETIC_SUFFIX, find_dataset, is_public
+from harness.specs.datasets import find_dataset, is_public
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.references import (
@@ -240,7 +240,7 @@ def _name_dataset(source: str) -> str:
     path = Path(os.path.abspath(source))
     stem = path.name.removesuffix(".parquet") if os.path.exists(source) else path.parent.name
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
-    return f"{name}-own" if name.endswith(SYNTHETIC_SUFFIX) or is_public(name) else name
+    return f"{name}-own" if is_public(name) else name
 
 
 # Changes after an experiment was saved

@@ -105,7 +105,7 @@ def test_conversions_of_the_laptop_profile() -> None:
     ("profile", "dataset", "expected"),
     [
         ("laptop", "imagenet", ("digits", 64, "float32")),
-        ("laptop", "imagenette", ("imagenette-stand-in", 64, "float32")),
+        ("laptop", "imagenette", ("imagenette-synthetic", 64, "float32")),
         ("cpu-evening", "imagenet", ("cifar10", 32, "float32")),
         ("imagenet100", "places365", ("imagenet100", 224, "bfloat16")),
         ("imagenette", "pets", ("pets", 128, "bfloat16")),

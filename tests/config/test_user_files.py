@@ -126,7 +126,7 @@ def choose_values(spec: object, name: str, prefix: str) -> dict[str, Any]:
     if name == "steps" and find_value(spec, name) is None:  # fine-tuning counts either steps or epochs
         return {"steps": 3, "epochs": None, "retrain": "train+valid"}
     if prefix + name in EXAMPLES:
-        return EXAMPLES[prefix + name] or {name: find_value(spec, name).removesuffix("-stand-in")}
+        return EXAMPLES[prefix + name] or {name: find_value(spec, name).removesuffix("-synthetic")}
     section, _, last = name.rpartition(".")
     hint = get_type_hints(type(find_value(spec, section) if section else spec))[last]
     usual = find_value(spec, name)
@@ -339,7 +339,7 @@ def test_a_standalone_recipe_can_use_short_names_and_omit_irrelevant_settings() 
 @pytest.mark.parametrize("source", ["file", "option"])
 @pytest.mark.parametrize(
     ("evaluation", "dataset"),
-    [("linear", "cifar10"), ("logistic", "cifar10"), ("transfer_linear", "food101-stand-in")],
+    [("linear", "cifar10"), ("logistic", "cifar10"), ("transfer_linear", "food101-synthetic")],
 )
 def test_the_evaluation_takes_the_dataset_and_image_size(evaluation: str, dataset: str, source: str) -> None:
     options: dict[str, Any] = {"set": {"dataset": "cifar10", "image_size": 32}} if source == "option" else {}

@@ -164,7 +164,7 @@ def test_preparing_again_never_replaces_what_exists(folder: Path, tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["food101", "mine-stand-in", "a/b", "..", "", "two words"])
+@pytest.mark.parametrize("name", ["food101", "pets-synthetic", "a/b", "..", "", "two words"])
 def test_public_names_and_paths_are_refused_as_names(name: str, folder: Path, tmp_path: Path) -> None:
     with raises_naming(DataError, name or "''"):
         prepare_custom_dataset(name, tmp_path / "data", silent, folder)

@@ -37,7 +37,7 @@ def address() -> Iterator[str]:
 def test_every_subject_is_checked_and_no_file_is_left(
     address: str, elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    prepare_dataset("places365-stand-in", elsewhere / "data", lambda _: None)
+    prepare_dataset("places365-synthetic", elsewhere / "data", lambda _: None)
     monkeypatch.setenv("RAY_ADDRESS", address)
     monkeypatch.setenv("HARNESS_DATA", str(elsewhere / "data"))
     monkeypatch.setenv("HARNESS_SCRATCH", str(elsewhere / "absent"))

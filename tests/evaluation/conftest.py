@@ -22,12 +22,12 @@ def spec() -> LinearSpec:
 @pytest.fixture(scope="session")
 def voc(data: Path) -> Dataset:
     """Return a small generated dataset in place of VOC 2007: images have several classes, some marked as difficult."""
-    prepare_dataset("voc2007-stand-in", data, lambda _: None)
-    return open_dataset("voc2007-stand-in", data)
+    prepare_dataset("voc2007-synthetic", data, lambda _: None)
+    return open_dataset("voc2007-synthetic", data)
 
 
 @pytest.fixture(scope="session")
 def pets(data: Path) -> Dataset:
     """Return a small generated dataset in place of Oxford Pets, which is scored by the mean accuracy per class."""
-    prepare_dataset("pets-stand-in", data, lambda _: None)
-    return open_dataset("pets-stand-in", data)
+    prepare_dataset("pets-synthetic", data, lambda _: None)
+    return open_dataset("pets-synthetic", data)

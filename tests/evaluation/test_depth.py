@@ -41,7 +41,7 @@ from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_o
 from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
-SYNTHETIC = "nyu-depth-stand-in"
+SYNTHETIC = "nyu-depth-synthetic"
 
 
 @pytest.fixture(scope="module")

@@ -42,7 +42,7 @@ from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_o
 from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
-NAME = "voc2007-boxes-stand-in"
+NAME = "voc2007-boxes-synthetic"
 
 
 @pytest.fixture(scope="module")

@@ -273,8 +273,8 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
 
 @pytest.mark.slow
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
-    prepare_dataset("flowers-stand-in", data, lambda _: None)
-    flowers = open_dataset("flowers-stand-in", data)
+    prepare_dataset("flowers-synthetic", data, lambda _: None)
+    flowers = open_dataset("flowers-synthetic", data)
     beton = Beton(flowers.beton_path("valid"))
     indices = flowers.positions("valid")
     heights, widths = beton.heights[indices], beton.widths[indices]

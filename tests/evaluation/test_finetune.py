@@ -136,7 +136,7 @@ def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
 
 @pytest.mark.usefixtures("float64")
 def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dataset) -> None:
-    task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
+    task = begun(transfer(spec, "voc2007-synthetic", precision="float64"), voc)
     batch = next(task.feed(0))
     file = Beton(voc.beton_path("train"))
     stored = voc.image_numbers("train+valid")
@@ -172,7 +172,7 @@ def validation_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
 
 def test_validation_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp_path: Path) -> None:
     """Check the mean per-class accuracy on validation images, which selects the best network for some datasets."""
-    task = begun(transfer(spec, "pets-stand-in"), pets)
+    task = begun(transfer(spec, "pets-synthetic"), pets)
     run_and_record(task, tmp_path)
     labels = Beton(pets.beton_path("valid")).labels[pets.positions("valid")]
     expected = 100 * balanced_accuracy_score(labels, validation_logits(task, pets).argmax(1))
@@ -182,7 +182,7 @@ def test_validation_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, t
 
 def test_validation_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
     """Check the validation 11-point average precision of VOC 2007 against scikit-learn's precisions."""
-    task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
+    task = begun(transfer(spec, "voc2007-synthetic", steps=20), voc)
     told = run_and_record(task, tmp_path)
     losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
     assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"

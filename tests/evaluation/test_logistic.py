@@ -209,8 +209,8 @@ def without(dataset: Dataset, split: str, label: int, monkeypatch: pytest.Monkey
 @pytest.fixture
 def flowers(data: Path) -> Dataset:
     """Return a dataset whose metric is the mean per-class accuracy."""
-    prepare_dataset("flowers-stand-in", data, lambda _: None)
-    return open_dataset("flowers-stand-in", data)
+    prepare_dataset("flowers-synthetic", data, lambda _: None)
+    return open_dataset("flowers-synthetic", data)
 
 
 @pytest.mark.slow

@@ -39,7 +39,7 @@ from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
 CPU = torch.device("cpu")
-NAME = "voc2012-stand-in"
+NAME = "voc2012-synthetic"
 SPEC = SegmentationSpec(
     kind="segmentation",
     evaluation_version=1,

@@ -407,7 +407,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     ]
     assert len(transfers) == {"3": 84, "13": 33}[table]
     for cell, dataset in transfers:
-        suffix = "-stand-in" if profile == "laptop" else ""
+        suffix = "-synthetic" if profile == "laptop" else ""
         assert dataset == groups[cell] + suffix
         assert layout.group_metrics(groups[cell]) == (f"transfer.{dataset_facts(dataset).metric}",)
 

@@ -61,8 +61,8 @@ def test_storage_that_could_give_a_run_to_two_processes_is_refused(
 def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    prepare_dataset("pets-stand-in", tmp_path, lambda _: None)
-    dataset = open_dataset("pets-stand-in", tmp_path)
+    prepare_dataset("pets-synthetic", tmp_path, lambda _: None)
+    dataset = open_dataset("pets-synthetic", tmp_path)
     reading = Reading(dataset.beton_path("train"), dataset.positions("train"), [(crop_flip_view((0.1, 1), 0.5), 8)], 1)
     monkeypatch.setattr(os, "posix_fadvise", advise := Mock(wraps=os.posix_fadvise))
     prepare_cold_read(reading)
@@ -91,7 +91,7 @@ def test_a_slow_loader_is_blamed_on_storage_or_cores(
 def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
     machine: str, state: str, planned: Callable[..., Plan], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    prepare_dataset("places365-stand-in", tmp_path, lambda _: None)
+    prepare_dataset("places365-synthetic", tmp_path, lambda _: None)
     plan = planned(expand_table("13", "laptop"))
     plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine(machine, "here")))
     worker = Worker("node1", "10.0.0.1", gpu=0, threads=8, actor=None)

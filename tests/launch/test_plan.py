@@ -134,10 +134,10 @@ def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Plannin
     cell = next(replicate for replicate in table.replicates if replicate.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
     whole = planned(table)
-    rest = whole.without_datasets({"dtd-stand-in", "pets-stand-in"})
+    rest = whole.without_datasets({"dtd-synthetic", "pets-synthetic"})
     gone = [run for run in whole.runs if run not in rest.runs]
-    assert {run.dataset for run in gone} == {"dtd-stand-in", "pets-stand-in"}
-    assert [run.key for run in rest.runs if run.dataset in ("dtd-stand-in", "pets-stand-in")] == [cell.evaluation_key]
+    assert {run.dataset for run in gone} == {"dtd-synthetic", "pets-synthetic"}
+    assert [run.key for run in rest.runs if run.dataset in ("dtd-synthetic", "pets-synthetic")] == [cell.evaluation_key]
     assert len(gone) == 2 * (3 + 4 * 3) - 1, "regressions, candidates and choices of two columns, but for what is done"
     assert rest.runs_saved_by_sharing == whole.runs_saved_by_sharing
 

@@ -25,7 +25,7 @@ from harness.tracking.records import MetricLog, RunsFolder, write_spec
 pytest.importorskip("ray.tune")
 from harness.launch.tune import execute_plan
 
-PHOTOS = "pets-stand-in"  # a dataset of JPEGs with many sizes, which FFCV reads
+PHOTOS = "pets-synthetic"  # a dataset of JPEGs with many sizes, which FFCV reads
 WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distributed.py uses 1e-8
 
 

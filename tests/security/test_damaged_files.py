@@ -91,7 +91,7 @@ def pack(folder: Path) -> None:
 
 
 def shards(folder: Path) -> None:
-    write_synthetic_parquet(folder, dataset_facts("imagenet-stand-in"))
+    write_synthetic_parquet(folder, dataset_facts("imagenet-synthetic"))
 
 
 def unpack(folder: Path) -> None:
@@ -202,7 +202,7 @@ KINDS: dict[str, list[tuple[Write, Read, int]]] = {
     "yaml": [(declared, read_declared, 300)],
     "lists": [(image_list, read_list, 300)],
     "datasets": [(partial(write_dataset, name), partial(prepared, name), 30) for name in SETS],
-    "parquet": [(shards, partial(prepared, "imagenet-stand-in"), 100)],
+    "parquet": [(shards, partial(prepared, "imagenet-synthetic"), 100)],
     "encoders": [(partial(encoder, file), partial(imported, file), 50) for file in ENCODERS],
 }
 

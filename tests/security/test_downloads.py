@@ -49,7 +49,7 @@ FILES = {
 def published(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small archives in the layout of Pets, and with parquet files in `data`."""
     folder = write_copy(tmp_path_factory.mktemp("published"), {"train": 25, "test": 10})
-    pets.write_synthetic(folder, dataset_facts("pets-stand-in"))
+    pets.write_synthetic(folder, dataset_facts("pets-synthetic"))
     for part in ("images", "annotations"):
         shutil.make_archive(str(folder / part), "gztar", folder / "oxford-iiit-pet", part)
     return folder
@@ -108,7 +108,7 @@ def test_files_and_checksums_are_those_of_torchvision() -> None:
 
 def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
     assert all(map(is_downloadable, ["flowers", "cars", "pets-256px"]))
-    assert not any(map(is_downloadable, ["imagenet", "imagenet100", "digits", "pets-stand-in", "mine"]))
+    assert not any(map(is_downloadable, ["imagenet", "imagenet100", "digits", "pets-synthetic", "mine"]))
 
 
 @pytest.mark.slow

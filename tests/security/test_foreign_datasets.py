@@ -30,7 +30,7 @@ from harness.data.storage.targets import decode_mask
 from harness.specs.datasets import dataset_facts
 from tests.support.messages import raises_naming
 
-FACTS = dataset_facts("voc2007-boxes-stand-in")
+FACTS = dataset_facts("voc2007-boxes-synthetic")
 
 
 @pytest.fixture

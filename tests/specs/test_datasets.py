@@ -12,7 +12,14 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_custom_dataset
-from harness.specs.datasets import assume_datasets, dataset_facts, find_dataset, remember_datasets
+from harness.specs.datasets import (
+    assume_datasets,
+    dataset_facts,
+    find_dataset,
+    is_synthetic,
+    list_datasets,
+    remember_datasets,
+)
 from harness.tracking.code_version import code_digest
 from tests.support.datasets import forget_datasets, replace_facts
 from tests.support.public_commands import write_jpeg_digits
@@ -34,7 +41,7 @@ def test_a_lookup_imports_only_its_own_file_and_no_file_imports_a_slow_library()
     code = """
 import sys
 from harness.specs.datasets import dataset_facts, list_datasets
-dataset_facts("food101-stand-in")
+dataset_facts("food101-synthetic")
 print(*(name for name in sys.modules if name.startswith("harness.data.readers.")))
 list_datasets()
 print(*sys.modules.keys() & {"torch", "numba", "scipy", "sklearn", "pyarrow", "h5py", "pandas"})
@@ -62,6 +69,19 @@ def test_lookup_order_is_assumed_then_prepared_then_remembered(prepared: Path) -
         assert dataset_facts("mine", prepared) == theirs
     remember_datasets({"mine": theirs})
     assert dataset_facts("mine") == ours
+
+
+def test_synthetic_datasets_keep_their_old_names_without_listing_them() -> None:
+    assert dataset_facts("pets-stand-in") == dataset_facts("pets-synthetic")
+    assert is_synthetic("pets-stand-in")
+    assert "pets-stand-in" not in list_datasets()
+
+
+def test_a_custom_dataset_is_not_synthetic_because_of_its_name(tmp_path: Path) -> None:
+    write_jpeg_digits(tmp_path / "images", most_per_split=70)
+    prepare_custom_dataset("faces-synthetic", tmp_path / "data", print, tmp_path / "images")
+    assert dataset_facts("faces-synthetic", tmp_path / "data").is_custom
+    assert not is_synthetic("faces-synthetic")
 
 
 def test_a_digest_covers_the_facts_of_its_own_dataset_only(monkeypatch: pytest.MonkeyPatch) -> None:

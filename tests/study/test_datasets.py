@@ -112,7 +112,7 @@ def test_table_10_has_the_sizes_of_the_synthetic_datasets_before_they_are_genera
     rows = counted("laptop")
     assert {row["status"] for row in rows.values() if row["paper"]} == {"complete"}
     for name in COUNTED_DATASETS:
-        used = "digits" if name == "imagenet" else f"{name}-stand-in"
+        used = "digits" if name == "imagenet" else f"{name}-synthetic"
         assert main(["prepare", used]) == 0
         dataset = open_dataset(used, tmp_path / "data")
         there = {split: len(np.load(dataset.folder / "lists" / f"{split}.npy")) for split in SPLITS}

@@ -19,7 +19,7 @@ ORIGINAL_SIZES = {"train": 150, "test": 50}  # of a dataset that has been shrunk
 
 def shrink_dataset(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Give a public dataset the size of its synthetic version."""
-    replace_facts(monkeypatch, name, replace(dataset_facts(f"{name}-stand-in"), is_toy=False))
+    replace_facts(monkeypatch, name, replace(dataset_facts(f"{name}-synthetic"), is_toy=False))
 
 
 def write_copy(

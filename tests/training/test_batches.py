@@ -172,8 +172,8 @@ BATCH, TOTAL = 8, 20  # 20 updates of 8 images are more than one epoch of 120 im
 @pytest.fixture(scope="module")
 def voc2012(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
     directory = tmp_path_factory.mktemp("scenes")
-    prepare_dataset("voc2012-stand-in", directory, lambda _: None)
-    return open_dataset("voc2012-stand-in", directory)
+    prepare_dataset("voc2012-synthetic", directory, lambda _: None)
+    return open_dataset("voc2012-synthetic", directory)
 
 
 def seen(dataset: Dataset, plan: BatchPlan, first: int = 0) -> list[list[tuple[int, int]]]:

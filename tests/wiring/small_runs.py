@@ -24,7 +24,7 @@ from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.datasets import replace_facts
 
 # Coloured JPEGs of many shapes, whose splits alternate in the files; with seven classes, top-5 can be wrong.
-FLOWERS = "flowers-stand-in"
+FLOWERS = "flowers-synthetic"
 FLOWER_COUNTS = {"classes": 7, "train_images": 21, "valid_images": 28, "test_images": 35}
 MEAN, STD = (0.41, 0.52, 0.37), (0.31, 0.19, 0.26)
 

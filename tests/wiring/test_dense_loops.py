@@ -73,12 +73,12 @@ def drop_rate(rate: float, drops: tuple[float, ...], step: int, steps: int) -> f
 
 def test_a_segmentation_equals_a_plain_loop(small: SmallRuns, pretrained: tuple[str, ResNet]) -> None:
     key, encoder = pretrained
-    scenes = small.prepare_dataset("voc2012-stand-in", train_images=10, valid_images=5, test_images=5)
+    scenes = small.prepare_dataset("voc2012-synthetic", train_images=10, valid_images=5, test_images=5)
     settings = {
         "kind": "segmentation",
         "evaluation_version": 1,
         "subject": key,
-        "data": describe_data("voc2012-stand-in"),
+        "data": describe_data("voc2012-synthetic"),
         "crop": 25,
         "scales": [0.3, 0.6],  # some images become smaller than the crop
         "flip_prob": 0.35,
@@ -135,13 +135,13 @@ def stack_crops(crops: list[MaskCrop]) -> tuple[Tensor, Tensor]:
 @pytest.mark.slow
 def test_a_depth_estimation_equals_a_plain_loop(small: SmallRuns, pretrained: tuple[str, ResNet]) -> None:
     key, encoder = pretrained
-    rooms = small.prepare_dataset("nyu-depth-stand-in", train_images=11, valid_images=3, test_images=5)
+    rooms = small.prepare_dataset("nyu-depth-synthetic", train_images=11, valid_images=3, test_images=5)
     settings = {
         "kind": "depth",
         "evaluation": "depth",
         "evaluation_version": 1,
         "subject": key,
-        "data": describe_data("nyu-depth-stand-in"),
+        "data": describe_data("nyu-depth-synthetic"),
         "frame": [21, 30],
         "crop": [16, 24],
         "flip_prob": 0.6,
@@ -215,13 +215,13 @@ def augment_frame(spec: DepthSpec, epoch: int, example: Example) -> tuple[Tensor
 @pytest.mark.parametrize("frozen", soak_except([True, False], True))
 def test_a_detection_equals_a_plain_loop(frozen: bool, small: SmallRuns, pretrained: tuple[str, ResNet]) -> None:
     key, encoder = pretrained
-    scenes = small.prepare_dataset("voc2007-boxes-stand-in", train_images=5, valid_images=5, test_images=5)
+    scenes = small.prepare_dataset("voc2007-boxes-synthetic", train_images=5, valid_images=5, test_images=5)
     settings = {
         "kind": "detection",
         "evaluation": "detection",
         "evaluation_version": 1,
         "subject": key,
-        "data": describe_data("voc2007-boxes-stand-in"),
+        "data": describe_data("voc2007-boxes-synthetic"),
         "edges": [26, 41],
         "test_edge": 23,
         "anchors": [9, 14],

@@ -49,7 +49,6 @@ from harness.data.storage.prepared_dataset import (
 from harness.data.storage.source import SPLITS, SourceDataset, check_source
 from harness.data.storage.splits import balanced_subset, read_image_list
 from harness.specs.datasets import (
-    SYNTHETIC_SUFFIX,
     DatasetFacts,
     accepts_copy,
     dataset_facts,
@@ -57,6 +56,7 @@ from harness.specs.datasets import (
     find_dataset,
     find_reader,
     is_public,
+    is_synthetic,
     original_facts,
 )
 
@@ -258,7 +258,7 @@ def _read_files(name: str, folder: Path, say: Say) -> tuple[SourceDataset, Datas
 
 def _generate_files(name: str, staging: StagingFolders) -> Path:
     """Generate a synthetic dataset's files in the real layout, and return their folder; the digits need no files."""
-    if name.endswith(SYNTHETIC_SUFFIX):
+    if is_synthetic(name):
         with explain_write_errors(staging.synthetic_source.parent):
             staging.synthetic_source.mkdir()
             find_reader(name).write_synthetic(staging.synthetic_source, original_facts(name))

@@ -31,6 +31,7 @@ from harness.specs.datasets import (
     find_prepared_datasets,
     find_reader,
     is_public,
+    is_synthetic,
     list_public_datasets,
     original_name,
 )
@@ -79,7 +80,7 @@ def name_dataset(dataset: str | None, options: PrepareOptions, directory: Path) 
         return dataset
     if options.longest_side is not None and not dataset.endswith(f"-{options.longest_side}px"):
         dataset += f"-{options.longest_side}px"
-    if options.synthetic and not dataset.endswith(SYNTHETIC_SUFFIX):
+    if options.synthetic and not is_synthetic(dataset):
         dataset += SYNTHETIC_SUFFIX
     dataset_facts(dataset, directory)
     return dataset

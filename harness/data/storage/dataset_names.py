@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from harness.core.errors import DataError
-from harness.specs.datasets import CUSTOM_NAME_PATTERN, SYNTHETIC_SUFFIX, find_reader, is_public, original_facts
+from harness.specs.datasets import CUSTOM_NAME_PATTERN, find_reader, is_public, original_facts
 
 
 def check_custom_name(name: str) -> None:
     """Raise DataError if a custom dataset cannot have this name."""
     if not CUSTOM_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
-    if name.endswith(SYNTHETIC_SUFFIX) or is_public(name):
+    if is_public(name):
         raise DataError(
             f"{name} is the name of a public dataset", "choose another name for your own images, or use --source FOLDER"
         )

@@ -47,7 +47,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
-NAME = "voc2012-stand-in"
+NAME = "voc2012-synthetic"
 
 
 @pytest.fixture(scope="module")

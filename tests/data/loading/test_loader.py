@@ -447,8 +447,8 @@ def read_split(dataset: Dataset, split: str, size: int) -> list[Batch]:
 
 @pytest.mark.slow
 def test_each_image_of_voc_has_its_own_flags_in_any_batch(data: Path) -> None:
-    prepare_dataset("voc2007-stand-in", data, lambda _: None)
-    voc = open_dataset("voc2007-stand-in", data)
+    prepare_dataset("voc2007-synthetic", data, lambda _: None)
+    voc = open_dataset("voc2007-synthetic", data)
     found = [classifier_labels(batch, "labels") for batch in read_split(voc, "train", 7)]
     flags = torch.cat(found)
     assert flags.dtype == torch.int8

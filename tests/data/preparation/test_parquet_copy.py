@@ -64,14 +64,14 @@ def test_validation_files_are_the_test_split_only_if_there_is_none(
     sizes: dict[str, int], per_class: list[int], tmp_path: Path
 ) -> None:
     files = find_parquet_files(write_copy(tmp_path, sizes, to_label="edcba".__getitem__))
-    source, _ = read_parquet_copy(files, dataset_facts("pets-stand-in"))
+    source, _ = read_parquet_copy(files, dataset_facts("pets-synthetic"))
     assert [set(np.bincount(source.labels[part])) for part in source.splits.values()] == [{n} for n in per_class]
     assert [source.classes[label] for label in source.labels[:5]] == list("edcba")
 
 
 def test_an_image_may_have_several_classes(tmp_path: Path) -> None:
     files = find_parquet_files(write_copy(tmp_path, FEWER, "classes", lambda label: [label, 4]))
-    source, _ = read_parquet_copy(files, dataset_facts("voc2007-stand-in"))
+    source, _ = read_parquet_copy(files, dataset_facts("voc2007-synthetic"))
     assert np.frombuffer(source.target(1), np.int8).tolist() == [-1, 1, -1, -1, 1]
 
 
@@ -89,10 +89,10 @@ def test_an_image_may_have_several_classes(tmp_path: Path) -> None:
 def test_a_wrong_copy_is_refused(
     sizes: dict[str, int], to_label: Callable[[int], object], names: list[object], tmp_path: Path
 ) -> None:
-    read_parquet_copy(find_parquet_files(write_copy(tmp_path / "right", FEWER)), dataset_facts("cars-stand-in"))
+    read_parquet_copy(find_parquet_files(write_copy(tmp_path / "right", FEWER)), dataset_facts("cars-synthetic"))
     files = find_parquet_files(write_copy(tmp_path / "wrong", sizes, to_label=to_label))
     with raises_naming(DataError, *names):
-        read_parquet_copy(files, dataset_facts("cars-stand-in"))
+        read_parquet_copy(files, dataset_facts("cars-synthetic"))
 
 
 @pytest.mark.slow

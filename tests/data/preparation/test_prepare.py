@@ -440,10 +440,10 @@ def test_a_missing_source_says_which_files_are_needed(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_source_files_of_a_synthetic_dataset_are_deleted(tmp_path: Path) -> None:
-    manifest = prepare_dataset("pets-stand-in", tmp_path, silent)
+    manifest = prepare_dataset("pets-synthetic", tmp_path, silent)
     assert manifest.counts == {"train": 120, "valid": 30, "test": 50}
     assert manifest.images["converted"] == {"PNG RGB": 5}
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["pets-stand-in"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["pets-synthetic"]
 
 
 @pytest.fixture
@@ -501,4 +501,4 @@ def test_a_read_error_does_not_change_the_identity_of_a_dataset(images: Path, tm
 @pytest.mark.slow
 def test_a_read_error_does_not_make_an_image_count_as_broken(tmp_path: Path) -> None:
     with failing("*1.jpg"), pytest.raises(OSError, match=r"Input/output error: .*1\.jpg"):
-        prepare_dataset("flowers-stand-in", tmp_path, print, skip_broken=True)
+        prepare_dataset("flowers-synthetic", tmp_path, print, skip_broken=True)

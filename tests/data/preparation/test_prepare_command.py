@@ -32,7 +32,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
 def test_one_command_prepares_smaller_images_and_adds_a_list(
     here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    facts = dataset_facts("imagenet-stand-in")
+    facts = dataset_facts("imagenet-synthetic")
     find_reader("imagenet").write_synthetic(tmp_path / "official", facts)
     names = [f"{path.name}\n" for path in sorted(tmp_path.glob("official/train/*/*"))]
     (tmp_path / "few.txt").write_text("".join(names[::20]))
@@ -54,9 +54,9 @@ def test_options_select_the_same_dataset_as_the_full_name(tmp_path: Path) -> Non
         return name_dataset(dataset, PrepareOptions(**options), tmp_path)
 
     assert name("food101") == "food101"
-    assert name("food101", synthetic=True) == name("food101-stand-in", synthetic=True) == "food101-stand-in"
+    assert name("food101", synthetic=True) == name("food101-synthetic", synthetic=True) == "food101-synthetic"
     assert name("imagenet", longest_side=500) == name("imagenet-500px") == "imagenet-500px"
-    for unknown in ("food101-123px", "cifar10-256px", "digits-stand-in", "voc2007_boxes"):
+    for unknown in ("food101-123px", "cifar10-256px", "digits-synthetic", "voc2007_boxes"):
         with raises_naming(DataError, unknown):
             name(unknown)
 
@@ -96,8 +96,8 @@ def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
 
 @pytest.mark.slow
 def test_a_sweep_generates_only_synthetic_datasets(here: Site) -> None:
-    generate_missing_datasets({"flowers", "flowers-stand-in"}, here.data, lambda _: None)
-    assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
+    generate_missing_datasets({"flowers", "flowers-synthetic"}, here.data, lambda _: None)
+    assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-synthetic"]
 
 
 @pytest.mark.slow
@@ -109,7 +109,7 @@ def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> No
 
 
 def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(here: Site) -> None:
-    assert find_missing_datasets({"flowers-stand-in", "digits"}, here.data) == {}
+    assert find_missing_datasets({"flowers-synthetic", "digits"}, here.data) == {}
     damaged = here.data / "dtd" / "manifest.json"
     damaged.parent.mkdir(parents=True)
     damaged.write_text("{")

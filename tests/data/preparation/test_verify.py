@@ -21,14 +21,14 @@ from tests.support.messages import mentions
 
 pytestmark = pytest.mark.slow
 
-NAME = "voc2012-stand-in"  # a dataset with segmentation masks
+NAME = "voc2012-synthetic"  # a dataset with segmentation masks
 
 
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a data directory with two small prepared datasets."""
     directory = tmp_path_factory.mktemp("whole")
-    for name in (NAME, "pets-stand-in"):
+    for name in (NAME, "pets-synthetic"):
         prepare_dataset(name, directory, lambda _: None)
     return directory
 
@@ -72,7 +72,7 @@ def test_intact_datasets_give_no_finding(whole: Path, data: Path) -> None:
     seen: list[tuple[int, int]] = []
     assert verify_dataset(NAME, whole, lambda done, total: seen.append((done, total))) == []
     assert seen == [(done, 200) for done in range(1, 201)]
-    assert findings(whole, "pets-stand-in") == []
+    assert findings(whole, "pets-synthetic") == []
     assert findings(data, "digits") == []
 
 
@@ -136,8 +136,8 @@ def other_height(folder: Path) -> None:
     ],
 )
 def test_damaged_files_are_found(damage: Damage, names: list[object], directory: Path) -> None:
-    damage(directory / "pets-stand-in")
-    assert any(mentions(line, *names) for line in findings(directory, "pets-stand-in"))
+    damage(directory / "pets-synthetic")
+    assert any(mentions(line, *names) for line in findings(directory, "pets-synthetic"))
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_damaged_files_are_found(damage: Damage, names: list[object], directory:
     [
         (other_list("train", lambda folder: numbers(folder, "train")[:-1]), ["train.npy", 119, 120]),
         (other_list("train", lambda folder: numbers(folder, "train")[::-1]), ["train.npy"]),
-        (other_list("valid", lambda folder: numbers(folder, "train")[:30]), ["pets-stand-in/lists"]),
+        (other_list("valid", lambda folder: numbers(folder, "train")[:30]), ["pets-synthetic/lists"]),
         (relabel, ["train.beton", "valid", 5, 6]),
         (strange_label, ["test.beton", 5, 0, 4]),
         (other_height, ["train.beton", "7 x"]),
@@ -153,10 +153,10 @@ def test_damaged_files_are_found(damage: Damage, names: list[object], directory:
 )
 def test_wrong_content_is_found_despite_matching_hashes(damage: Damage, names: list[object], directory: Path) -> None:
     """Check that wrong content is found even if the manifest has matching hashes."""
-    folder = directory / "pets-stand-in"
+    folder = directory / "pets-synthetic"
     damage(folder)
     update_hashes(folder)
-    assert any(mentions(line, *names) for line in findings(directory, "pets-stand-in"))
+    assert any(mentions(line, *names) for line in findings(directory, "pets-synthetic"))
 
 
 def test_a_damaged_mask_is_found(directory: Path) -> None:
@@ -176,8 +176,8 @@ def test_the_check_exits_with_0_if_intact_1_if_damaged_and_2_if_unknown(
     monkeypatch.setenv("HARNESS_DATA", str(directory))
     assert main(["prepare", "pets", "--synthetic", "--check"]) == 0
     (verdict,) = capsys.readouterr().out.splitlines()
-    assert mentions(verdict, "pets-stand-in")
-    (directory / "pets-stand-in" / "lists" / "test.npy").unlink()
-    assert main(["prepare", "pets-stand-in", "--check"]) == 1
-    assert mentions(capsys.readouterr().out, "pets-stand-in", "test.npy")
+    assert mentions(verdict, "pets-synthetic")
+    (directory / "pets-synthetic" / "lists" / "test.npy").unlink()
+    assert main(["prepare", "pets-synthetic", "--check"]) == 1
+    assert mentions(capsys.readouterr().out, "pets-synthetic", "test.npy")
     assert main(["prepare", "petz", "--check"]) == 2

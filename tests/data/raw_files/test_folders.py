@@ -28,7 +28,7 @@ COUNTS = {"train": 4, "valid": 2, "test": 3}  # number of images per class in ea
 
 
 def _facts(name: str) -> DatasetFacts:
-    facts = dataset_facts(f"{name}-stand-in")
+    facts = dataset_facts(f"{name}-synthetic")
     return replace(facts, **{f"{split}_images": facts.classes * each for split, each in COUNTS.items()})
 
 

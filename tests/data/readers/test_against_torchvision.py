@@ -28,7 +28,7 @@ LISTED: dict[str, tuple[Callable[..., Any], dict[str, tuple[str, ...]], str, str
 
 
 def _made(name: str, target: Path) -> tuple[SourceDataset, DatasetFacts]:
-    facts = dataset_facts(f"{name}-stand-in")
+    facts = dataset_facts(f"{name}-synthetic")
     facts = replace(facts, train_images=15, valid_images=10, test_images=10)
     find_reader(name).write_synthetic(target, facts)
     return find_reader(name).read(target, facts), facts

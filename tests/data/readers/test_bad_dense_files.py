@@ -47,7 +47,7 @@ def official(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("official")
     for name, write in WRITERS.items():
         (root / name).mkdir()
-        write(root / name, dataset_facts(f"{name}-stand-in"))
+        write(root / name, dataset_facts(f"{name}-synthetic"))
     return root
 
 

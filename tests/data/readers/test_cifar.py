@@ -24,7 +24,7 @@ from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts, dataset_facts
 from tests.support.messages import raises_naming
 
-TEN, HUNDRED = dataset_facts("cifar10-stand-in"), dataset_facts("cifar100-stand-in")
+TEN, HUNDRED = dataset_facts("cifar10-synthetic"), dataset_facts("cifar100-synthetic")
 Reader = Callable[[Path, DatasetFacts], SourceDataset]
 
 

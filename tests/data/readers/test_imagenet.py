@@ -29,7 +29,7 @@ from tests.support.imagenet_parquet import write_synthetic_parquet
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
-FACTS = dataset_facts("imagenet-stand-in")
+FACTS = dataset_facts("imagenet-synthetic")
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from torchvision.datasets import ImageFolder
 from harness.data.readers import imagenette
 from harness.specs.datasets import dataset_facts
 
-FACTS = dataset_facts("imagenette-stand-in")
+FACTS = dataset_facts("imagenette-synthetic")
 
 
 @pytest.fixture(scope="module")

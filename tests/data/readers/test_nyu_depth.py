@@ -17,7 +17,7 @@ from harness.data.storage.targets import check_target, decode_depth
 from harness.specs.datasets import dataset_facts
 from tests.support.messages import raises_naming
 
-FACTS = dataset_facts("nyu-depth-stand-in")
+FACTS = dataset_facts("nyu-depth-synthetic")
 
 
 @pytest.fixture(scope="module")

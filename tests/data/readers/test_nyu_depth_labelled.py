@@ -20,7 +20,7 @@ from harness.data.storage.targets import decode_depth
 from harness.specs.datasets import dataset_facts
 from tests.support.messages import raises_naming
 
-FACTS = dataset_facts("nyu-depth-labelled-stand-in")
+FACTS = dataset_facts("nyu-depth-labelled-synthetic")
 COUNT = 40
 
 

@@ -15,7 +15,7 @@ from harness.data.readers.places365 import SYNTHETIC_CLASS_NAMES, read, write_sy
 from harness.specs.datasets import dataset_facts, find_reader
 from tests.support.messages import raises_naming
 
-FACTS = dataset_facts("places365-stand-in")
+FACTS = dataset_facts("places365-synthetic")
 
 
 @pytest.fixture(scope="module")

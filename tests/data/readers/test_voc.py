@@ -19,7 +19,7 @@ from harness.data.storage.targets import decode_boxes, decode_labels, decode_mas
 from harness.specs.datasets import dataset_facts
 from tests.support.messages import raises_naming
 
-LABELS, BOXES, MASKS = (dataset_facts(f"{name}-stand-in") for name in ("voc2007", "voc2007-boxes", "voc2012"))
+LABELS, BOXES, MASKS = (dataset_facts(f"{name}-synthetic") for name in ("voc2007", "voc2007-boxes", "voc2012"))
 SIZES = {"train": 120, "valid": 30, "test": 50}
 
 

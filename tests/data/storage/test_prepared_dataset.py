@@ -52,8 +52,8 @@ def test_unknown_splits_are_refused(digits: Dataset) -> None:
 def test_a_missing_dataset_names_the_command_that_prepares_it(tmp_path: Path) -> None:
     with raises_naming(DataError, "`harness prepare digits`"):
         open_dataset("digits", tmp_path)
-    with raises_naming(DataError, "`harness prepare food101-stand-in`"):
-        open_dataset("food101-stand-in", tmp_path)
+    with raises_naming(DataError, "`harness prepare food101-synthetic`"):
+        open_dataset("food101-synthetic", tmp_path)
     with raises_naming(DataError, "`harness prepare food101 --download`"):
         open_dataset("food101", tmp_path)
 

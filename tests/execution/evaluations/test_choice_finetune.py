@@ -35,8 +35,8 @@ from tests.support.tiers import soak_except
 CPU = torch.device("cpu")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
 STEPS, BATCH = 8, 32
-CLASSES = ("digits", "pets-stand-in")
-FLAGS = "voc2007-stand-in"
+CLASSES = ("digits", "pets-synthetic")
+FLAGS = "voc2007-synthetic"
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from harness.tracking.records import RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
 from tests.support.messages import mentions
 
-NAME = "voc2012-stand-in"
+NAME = "voc2012-synthetic"
 STEPS, BATCH = 4, 4
 RATES = (1e30, 0.02, 0.1)  # the first learning rate makes the training diverge
 

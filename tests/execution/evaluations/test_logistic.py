@@ -68,8 +68,8 @@ def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext
 
 @pytest.mark.slow
 def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    prepare_dataset("voc2007-stand-in", data, lambda _: None)
-    record = ended(runs, place, logistic("voc2007-stand-in"))
+    prepare_dataset("voc2007-synthetic", data, lambda _: None)
+    record = ended(runs, place, logistic("voc2007-synthetic"))
     assert record.state == "done"
     assert record.selection["metric"] == "transfer.valid.map11"
     assert set(record.results) == {"transfer.map11"}
