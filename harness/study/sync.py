@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import math
 import threading
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
 
 RUNS_PER_TURN = 16  # active runs to sync at a time, which limits the load on shared storage
+ROWS_PER_POLL = 4  # on average, for each active run; a row costs up to 0.2 s of CPU time
 REPORT_WAITING_S = 60.0  # after this timeout, a report uses the local records and leaves the sync for later
 STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
@@ -143,6 +146,7 @@ class BackgroundSync:
     """Syncs a plan's runs to MLflow while they are running, and warns once per MLflow outage.
 
     The runs in `begun` are polled round-robin until their final state has been sent. The report syncs the rest.
+    A run has one row for each cell that shares it, so the progress of a widely shared run is sent less often.
     """
 
     def __init__(self, site: Site, plan: Plan, begun: Container[str], every_seconds: float = 10.0) -> None:
@@ -152,6 +156,8 @@ class BackgroundSync:
         self._mlflow = open_mlflow(site)
         self._expansions = plan.expansions
         self._waiting = [run.key for run in plan.missing]
+        self._polls = Counter[str]()
+        self._periods = {run.key: math.ceil(len(run.cells) / ROWS_PER_POLL) for run in plan.missing}
         self._warnings: set[str] = set()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._work, name="sync", daemon=True)
@@ -170,18 +176,21 @@ class BackgroundSync:
 
     def send(self) -> None:
         """Sync the next group of runs."""
-        due = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
-        records = self._site.runs.read_all(due, self._warn_once)
+        polled = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
+        records = self._site.runs.read_all(polled, self._warn_once)
+        finished = {key for key, record in records.items() if record.state in FINISHED_STATES}
+        due = finished | {key for key in polled if self._polls[key] % self._periods[key] == 0}
         for defined, expansion in zip(self._definitions, self._expansions, strict=True):
             for replicate in expansion.replicates:
                 if self._stop.is_set():
                     return
-                if not set(due).isdisjoint(replicate.keys):
+                if not due.isdisjoint(replicate.keys):
                     asked = replace(expansion, replicates=(replicate,))
                     self._mlflow.send_rows(defined, asked, self._site.runs, self._warn_once)
-        for key in due:
+        self._polls.update(polled)
+        for key in polled:
             self._waiting.remove(key)
-            if key not in records or records[key].state not in FINISHED_STATES:
+            if key not in finished:
                 self._waiting.append(key)
 
     def _warn_once(self, line: str) -> None:

@@ -22,7 +22,7 @@ from harness.config.expand import expand_experiment
 from harness.config.experiment import find_experiment
 from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
-from harness.study.sync import BackgroundSync
+from harness.study.sync import ROWS_PER_POLL, BackgroundSync
 from harness.tracking.mlflow import FILES_ROW, Mlflow
 from harness.tracking.records import MetricLog, Record, RunsFolder
 from harness.tracking.results import TrackingError, read_results
@@ -393,6 +393,25 @@ def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     background.send()
     assert not read
     assert_each_point_once(site)
+
+
+@pytest.mark.slow
+def test_a_widely_shared_run_sends_its_progress_less_often_and_its_result_at_once(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows = 3 * ROWS_PER_POLL
+    plan = harness.Study("byol", grid={"evaluate.epochs": list(range(1, rows + 1))}).plan().plan
+    (shared,) = (run for run in plan.missing if run.spec.is_pretraining)
+    sent: list[object] = []
+    monkeypatch.setattr(Mlflow, "send_rows", lambda *arguments: sent.append(arguments))
+    background = BackgroundSync(site, plan, {shared.key})
+    counts = []
+    for state in ("running", "running", "running", "running", "done"):
+        write_run(site.runs, shared.spec, state, updates=())
+        sent.clear()
+        background.send()
+        counts.append(len(sent))
+    assert counts == [rows, 0, 0, rows, rows]
 
 
 @pytest.mark.slow
