@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness.config.cells import DeclaredCell
 from harness.config.expanded_table import ExpandedTable, describe_training
 from harness.config.labels import title_dataset, title_row
-from harness.config.names import is_file_name
+from harness.config.names import experiment_file_names, is_file_name
+from harness.config.setting_names import VIEWS
+from harness.config.views import read_views
 from harness.core.text import escape_controls, join_words, pluralize
 
 _LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
@@ -18,7 +22,13 @@ _OLD_RULES = (
 
 
 def list_scale_notices(expansion: ExpandedTable) -> list[str]:
-    notices = [*_describe_unscaled(expansion), *_describe_overruled(expansion), *describe_unequal_lengths(expansion)]
+    notices = [
+        *_describe_unscaled(expansion),
+        *_describe_overruled(expansion),
+        *_describe_merged_cells(expansion),
+        *_describe_dropped_crops(expansion),
+        *describe_unequal_lengths(expansion),
+    ]
     if expansion.experiment.config_version == 1:
         notices.append(_OLD_RULES)
     return [escape_controls(notice) for notice in dict.fromkeys(notices)]
@@ -45,6 +55,34 @@ def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
     for cell in expansion.custom_cells.values():
         if cell.overruled:
             yield f"The table overrides {join_words(cell.overruled)} in the recipe of {cell.label}."
+
+
+def _describe_merged_cells(expansion: ExpandedTable) -> Iterator[str]:
+    """Warn if an override replaces the only values in which some cells differ."""
+    cells_by_run = defaultdict[str, list[DeclaredCell]](list)
+    for replicate in expansion.replicates:
+        cells_by_run[replicate.evaluation_key].append(expansion.declared[replicate.cell])
+    for first, *others in cells_by_run.values():
+        for setting in first.overrides:
+            declared = [cell.changes.get(setting) for cell in (first, *others)]
+            if len({repr(stated and stated.value) for stated in declared}) > 1:
+                names = join_words([cell.name for cell in (first, *others)])
+                yield f"Warning: overriding {setting} makes the cells {names} identical."
+
+
+def _describe_dropped_crops(expansion: ExpandedTable) -> Iterator[str]:
+    """Warn if a multi-crop method gets augmentations that have only two views."""
+    for replicate in expansion.replicates:
+        cell = expansion.declared[replicate.cell]
+        spec = replicate.pretraining
+        if not (spec and cell.method and VIEWS in cell.overrides):
+            continue
+        preset = cell.method.recipe.get(VIEWS)
+        if preset not in experiment_file_names("views") or not read_views(preset).data.get("further"):
+            continue
+        if len(spec.data.views.with_sizes(spec.data.image_size)) == 2:
+            chosen = Path(str(cell.find_value(VIEWS))).name
+            yield f"Warning: with augmentations={chosen}, {cell.method.name} trains without its local crops."
 
 
 def describe_unequal_lengths(expansion: ExpandedTable) -> list[str]:

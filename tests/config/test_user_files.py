@@ -397,6 +397,18 @@ def test_another_comparison_warns_if_the_training_lengths_differ() -> None:
     assert not mentions(read_notes(method=rows, grid={"epochs": [5, 6]}), "SimCLR")
 
 
+def test_an_override_that_makes_cells_identical_gets_a_warning() -> None:
+    assert mentions(read_notes("5a", set={"tau": 0.9}), "objective.tau_base", "constant", "tau_0.99")
+    assert not mentions(read_notes("5a", set={"epochs": 5}), "tau_0.99")
+
+
+@pytest.mark.parametrize(
+    ("method", "preset", "warns"), [("dino", "simclr", True), ("dino", "dino", False), ("vicreg", "simclr", False)]
+)
+def test_a_method_that_loses_its_local_crops_gets_a_warning(method: str, preset: str, warns: bool) -> None:
+    assert mentions(read_notes(method, set={"augmentations": preset}), f"augmentations={preset}") == warns
+
+
 # Values without effect
 
 
