@@ -54,7 +54,7 @@ def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None
     table = report.tables["5b"]
     difference = table.differences["byol", TOP1]
     assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
-    assert difference.verdict == qualify_verdict(VERDICTS["other sign"], is_one_run=False, is_toy=True)
+    assert difference.verdict == qualify_verdict(VERDICTS["opposite direction"], is_one_run=False, is_toy=True)
     *_, sentence, here, published, _, files, notes = report.lines
     assert mentions(sentence, *map(difference.format_value, (difference.ours, low, high)), "digits", "+3.1", "ImageNet")
     assert "table5b.{csv" in files
@@ -74,12 +74,12 @@ def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
 @pytest.mark.parametrize(
     ("name", "options", "place", "verdict"),
     [
-        ("5b", {}, ("byol", TOP1), "same sign"),
-        ("5b", {"baseline": "byol"}, ("simclr", TOP1), "same sign"),
-        ("4b", {"seeds": 3}, ("byol", "depth.rms"), "other sign"),
-        ("5b", {"seeds": 1}, ("byol", TOP1), "same sign, one run"),
+        ("5b", {}, ("byol", TOP1), "same direction"),
+        ("5b", {"baseline": "byol"}, ("simclr", TOP1), "same direction"),
+        ("4b", {"seeds": 3}, ("byol", "depth.rms"), "opposite direction"),
+        ("5b", {"seeds": 1}, ("byol", TOP1), "same direction, one run"),
         ("5b", {"baseline": "byol"}, ("pred_ema_beta1", TOP1), ""),  # no variation
-        ("4a", {}, ("byol_segmentation", "segmentation.miou"), "same sign, one run"),  # five evaluations of it
+        ("4a", {}, ("byol_segmentation", "segmentation.miou"), "same direction, one run"),  # five evaluations of it
     ],
 )
 def test_a_verdict_compares_our_interval_with_the_published_sign(
@@ -106,7 +106,7 @@ def test_an_interval_around_zero_has_no_sign() -> None:
     difference = build().differences["byol", TOP1]
     close = replace(difference.baseline, values={0: 72.2, 1: 72.7, 2: 71.1})
     assert replace(difference, baseline=close).sign == 0
-    assert replace(difference, baseline=close).verdict == VERDICTS["no sign"]
+    assert replace(difference, baseline=close).verdict == VERDICTS["inconclusive"]
 
 
 @pytest.mark.parametrize("fate", ["pending", "failed"])

@@ -66,7 +66,7 @@ def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(
         if one.difference is None:
             assert one.verdict == VERDICTS["same outcome"], one
         elif one.finding.above:
-            kind = "same sign, one run" if one.finding.table in ONE_PRETRAINING else "same sign"
+            kind = "same direction, one run" if one.finding.table in ONE_PRETRAINING else "same direction"
             assert one.verdict == VERDICTS[kind], one
             assert one.difference.paper is not None
             assert one.difference.paper > 0, "the published numbers contradict the finding"
@@ -78,20 +78,20 @@ def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(
 def test_reversed_findings_are_said_to_differ(selection: Selection) -> None:
     means = {"5b:simclr": 75.0, "5b:nopred_ema_beta0": 60.0, "17:simclr_crop_only": 65.0, "1a:simclr": 75.0}
     judgements = judge(reproduce(selection, means))
-    contrary = {words: kind for kind, words in VERDICTS.items() if kind.startswith("other")}
+    contrary = {words: kind for kind, words in VERDICTS.items() if kind.startswith("opposite")}
     assert {cells: contrary[one.verdict] for cells, one in judgements.items() if one.verdict in contrary} == {
-        ("5b", "byol", "simclr"): "other sign",
-        ("1a", "byol", "simclr"): "other sign, one run",
-        ("5b", "nopred_ema_beta1", "simclr"): "other sign",
-        ("5b", "nopred_ema_beta0"): "other outcome",
-        ("17", "simclr_baseline", "simclr_crop_only", "byol_baseline", "byol_crop_only"): "other sign",
+        ("5b", "byol", "simclr"): "opposite direction",
+        ("1a", "byol", "simclr"): "opposite direction, one run",
+        ("5b", "nopred_ema_beta1", "simclr"): "opposite direction",
+        ("5b", "nopred_ema_beta0"): "opposite outcome",
+        ("17", "simclr_baseline", "simclr_crop_only", "byol_baseline", "byol_crop_only"): "opposite direction",
     }
 
 
 @pytest.mark.slow
 def test_a_tie_and_a_collapse_of_some_seeds_take_no_side(selection: Selection) -> None:
     judgements = judge(reproduce(selection, {"5a:tau_0.9": 72.5, "5a:stop_gradient": 6.0}))
-    assert judgements["5a", "tau_0.99", "tau_0.9"].verdict == VERDICTS["no sign"]
+    assert judgements["5a", "tau_0.99", "tau_0.9"].verdict == VERDICTS["inconclusive"]
     mixed = judgements["5a", "stop_gradient"]
     assert mixed.collapsed in (1, 2)
     assert mixed.verdict == VERDICTS["mixed outcome"]
@@ -132,13 +132,13 @@ def test_one_recorded_seed_gives_verdicts_that_are_marked_as_one_run(
     assert {path.name for path in folder.iterdir()} == {"findings.csv", "findings.md", "findings.tex"}
     first, *others = csv.DictReader((folder / "findings.csv").read_text().splitlines())
     assert float(first["ours"]) == pytest.approx(-8.18)
-    assert (first["published"], first["low"], first["verdict"]) == ("3.1", "", VERDICTS["other sign, one run"])
+    assert (first["published"], first["low"], first["verdict"]) == ("3.1", "", VERDICTS["opposite direction, one run"])
     marked = {qualify_verdict(words, is_one_run=True, is_toy=False) for words in VERDICTS.values()}
     assert {row["verdict"] for row in others if row["collapsed"]} <= marked
     assert not {row["verdict"] for row in others} & {"close", "different", *UNMARKED}
     lines = capsys.readouterr().out.splitlines()
     assert any(mentions(line, "table5b", MEANINGS["grid_edge"]) for line in lines), (
-        "a judged probe chose its grid's edge"
+        "the best learning rate of a probe is the largest or smallest one tried"
     )
 
 

@@ -29,14 +29,14 @@ def _judge_published_collapse(collapsed_seeds: int) -> str:
 
 
 VERDICTS = {
-    "same sign": _compare_with_50([59, 60, 61], published=60),
-    "other sign": _compare_with_50([59, 60, 61], published=40),
-    "same sign, one run": _compare_with_50([60], published=60),
-    "other sign, one run": _compare_with_50([60], published=40),
-    "no sign": _compare_with_50([49, 50, 51], published=60),
+    "same direction": _compare_with_50([59, 60, 61], published=60),
+    "opposite direction": _compare_with_50([59, 60, 61], published=40),
+    "same direction, one run": _compare_with_50([60], published=60),
+    "opposite direction, one run": _compare_with_50([60], published=40),
+    "inconclusive": _compare_with_50([49, 50, 51], published=60),
     "better": _compare_with_50([59, 60, 61], published=None),
     "worse": _compare_with_50([39, 40, 41], published=None),
     "same outcome": _judge_published_collapse(3),
-    "other outcome": _judge_published_collapse(0),
+    "opposite outcome": _judge_published_collapse(0),
     "mixed outcome": _judge_published_collapse(1),
 }
