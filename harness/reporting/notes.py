@@ -97,7 +97,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
         marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
         names_by_problem[MEANINGS[mark]] = [name for place, name in scores.items() if place in marked]
     at_edge = {number.cell for number in numbers if "grid_edge" in number.marks}
-    names_by_problem[MEANINGS["grid_edge"]] = name_cells(at_edge.difference(table.untrained_probes))
+    names_by_problem[MEANINGS["grid_edge"]] = _name_edge_choices(table, at_edge - table.untrained_probes)
     measured = {number.cell for number in numbers if number.values}
     replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
     names_by_problem["Settings differ from the paper's (see the notes)"] = name_cells(replaced)
@@ -110,6 +110,19 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
         if names:
             warnings.append(f"{problem}: {'; '.join(names)}. {ADVICE.get(problem, '')}".rstrip())
     return warnings
+
+
+def _name_edge_choices(table: Table, cells: Collection[str]) -> list[str]:
+    """Name cells with their chosen hyperparameters, as in `BYOL (learning_rate=100.0)`."""
+    cells_by_choice = defaultdict[str, list[str]](list)
+    for cell in table.cells:
+        if cell in cells:
+            choices = join_words(sorted(set(table.edge_choices.get(cell, ()))))
+            cells_by_choice[escape_controls(choices)].append(cell)
+    names = []
+    for choice, group in cells_by_choice.items():
+        names += [f"{name} ({choice})" if choice else name for name in table.layout.short_names(group)]
+    return names
 
 
 def compare_collapses(table: Table) -> list[str]:

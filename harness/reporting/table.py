@@ -50,6 +50,7 @@ from harness.reporting.statistics import (
 )
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
+from harness.specs.metrics import GRID_EDGE_FLAG
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.results import Results
@@ -79,6 +80,7 @@ class Table:
         same_condition_cells: groups of cells whose runs differ at most in settings without effect.
         fewer_seeds: the numbers of requested and of declared seeds; None if all declared seeds were requested.
         caveats: the caveats recorded by each cell's runs.
+        edge_choices: the chosen evaluation hyperparameters of each cell, if they are the smallest or largest tried.
         changed_code: for each cell, the seeds that were computed by code that has changed since.
         origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
         exported_commits: for an exported file, the commits that computed the runs, with their versions if known.
@@ -106,6 +108,7 @@ class Table:
     same_condition_cells: Sequence[tuple[str, ...]] = ()
     fewer_seeds: tuple[int, int] | None = None
     caveats: Mapping[str, list[str]] = field(default_factory=dict)
+    edge_choices: Mapping[str, list[str]] = field(default_factory=dict)
     changed_code: Mapping[str, list[int]] = field(default_factory=dict)
     origin: str = ""
     exported_commits: Mapping[str, str] = field(default_factory=dict)
@@ -470,6 +473,7 @@ def _read_setting(spec: PretrainSpec, setting: str) -> Any:
 def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table:
     """Annotate a table with the caveats, legend lines and notes derived from its runs."""
     caveats = defaultdict[str, list[str]](list)
+    edge_choices = defaultdict[str, list[str]](list)
     changed_code = defaultdict[str, list[int]](list)
     changed_files: list[str] = []
     commits: dict[str, str] = {}
@@ -482,6 +486,8 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
                 commits |= {code.commit: results.versions.get(code.commit, "") for code in record.code_versions}
             if record.key in (replicate.encoder_key, replicate.evaluation_key):
                 caveats[replicate.cell] += record.caveats
+            if record.key == replicate.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
+                edge_choices[replicate.cell].append(str(record.selection.get("chosen")))
             if record.state == "done":
                 packages[replicate.cell] += record.packages.split()
         if changed:
@@ -509,7 +515,12 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
         legend += (expansion.note,)
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
     return replace(
-        table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code), exported_commits=commits
+        table,
+        layout=layout,
+        caveats=dict(caveats),
+        edge_choices=dict(edge_choices),
+        changed_code=dict(changed_code),
+        exported_commits=commits,
     )
 
 

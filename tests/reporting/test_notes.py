@@ -153,6 +153,19 @@ def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example: B
     assert made.layout.metric_title(number.metric) in warning
 
 
+def test_the_warning_about_a_grid_names_the_chosen_value(
+    table: Build, runs: RunsFolder, write: Callable[..., Record]
+) -> None:
+    expansion = expand_table("5b", "laptop", seeds=1, cell="byol")
+    (replicate,) = expansion.replicates
+    write(replicate.encoder, "done")
+    scores = {"linear_imagenet.top1": 90.0}
+    selection = {"chosen": "learning_rate=100.0"}
+    write(replicate.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
+    built = build_table(table().layout, expansion, read_results(runs, (), warn=pytest.fail))
+    assert any(mentions(line, "BYOL", "learning_rate=100.0") for line in list_warnings(built))
+
+
 def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table: Build) -> None:
     made = table()
     numbers = dict(made.numbers)
