@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.arguments import add_profile
-from harness.core.text import print_line
+from harness.core.text import pluralize, print_line
 from harness.launch.site import read_site
 from harness.study.references import (
     ENCODER_HELP,
@@ -51,9 +51,9 @@ def export(address: str, profile: str, form: str, out: Path | None, seed: int | 
     if address != "results":
         return export_encoder(address, profile, form, out, seed)
     file = out or Path("results.json.gz")
-    written = export_results(file)
+    runs = pluralize(export_results(file), "run")
     size = file.stat().st_size / 1e6
-    print_line(f"{written} runs in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
+    print_line(f"{runs} in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
     return 0
 
 

@@ -14,7 +14,7 @@ from harness.config.names import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.config.scale_notices import list_scale_notices
 from harness.core.from_dict import StructureError
-from harness.core.text import Say, format_bytes, format_rough_duration, pluralize, print_notice, shorten_hashes
+from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
 from harness.launch.cost import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
@@ -223,7 +223,7 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
     for run in plan.missing:
         workers, _ = find_fewest_gpus(plan, run, memory_gb)
         fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
-    return f"{describe_gpus_per_run(fewest)} (the minimum to fit in memory)"
+    return f"{describe_gpus_per_run(fewest)}; this is the minimum to fit in memory"
 
 
 def _describe_disk(schedule: Schedule) -> str:
@@ -250,11 +250,18 @@ def _format_time_range(hours: float, plan: Plan) -> str:
     if assumed:
         assumed_part = total_device_hours(assumed) / total_device_hours(plan.missing)
         ends.append(hours * (1 + (UNMEASURED_SLOWDOWN - 1) * assumed_part))
-    if hours < 2:
-        texts = [format_rough_duration(3600 * end) for end in ends]
-        return f"about {' to '.join(dict.fromkeys(texts))}"
+    if hours >= 2:
+        return f"{_join_range(ends)} hours"
+    minutes = [60 * end for end in ends]
+    if minutes[-1] >= 1.5:
+        return f"about {_join_range(map(round, minutes))} minutes"
+    return f"about {_join_range(round(60 * end) for end in minutes)} s"
+
+
+def _join_range(ends: Iterable[float]) -> str:
+    """Join the distinct ends of a range, rounded to two significant digits."""
     texts = [format(Decimal(f"{end:.2g}"), ",f") for end in ends]
-    return f"{' to '.join(dict.fromkeys(texts))} hours"
+    return " to ".join(dict.fromkeys(texts))
 
 
 def format_hours(value: float) -> str:

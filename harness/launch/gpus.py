@@ -124,14 +124,12 @@ def list_compile_checks(plan: Plan, resources: Mapping[str, Resources]) -> list[
 
 
 def describe_gpus_per_run(resources: Collection[Resources]) -> str:
-    """Return a line such as `GPUs per run: 8 for 24 runs, 1 for 3 runs`; empty if no run gets a GPU."""
+    """Return a line such as `GPUs per run: 8 (24 runs), 1 (3 runs)`; empty if no run gets a GPU."""
     runs_by_count = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
     parts = []
     for (count, recomputes), runs in sorted(runs_by_count.items(), reverse=True):
-        part = f"{count:g} for {pluralize(runs, 'run')}"
-        if recomputes:
-            part += " with activation checkpointing"
-        parts.append(part)
+        remark = " with activation checkpointing" if recomputes else ""
+        parts.append(f"{count:g} ({pluralize(runs, 'run')}{remark})")
     return f"GPUs per run: {', '.join(parts)}" if parts else ""
 
 

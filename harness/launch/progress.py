@@ -16,7 +16,7 @@ from rich.live import Live
 from rich.text import Text
 
 from harness.core.errors import describe_error
-from harness.core.text import Say, escape_controls, format_duration, format_time_left
+from harness.core.text import Say, escape_controls, format_duration, format_time_left, pluralize
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.launch.plan import ENDED_STATUSES, NeededRun
 from harness.launch.queue import RunQueue
@@ -45,8 +45,8 @@ LONG_WATCHED_S = 900.0
 
 
 def run_title(run: NeededRun) -> str:
-    """Return a title such as `pretrain table5b:byol seed 0`, with `(+N)` if N other cells share the run."""
-    more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
+    """Return a title such as `pretrain table5b:byol seed 0`, with `(+N cells)` if N other cells share the run."""
+    more = f" (+{pluralize(len(run.cells) - 1, 'cell')})" if len(run.cells) > 1 else ""
     cell = run.cells[0]
     if run.row_name:
         table = cell.partition(":")[0]
