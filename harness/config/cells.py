@@ -399,7 +399,7 @@ def _list_paired(experiment: Experiment) -> list[Combination]:
 
 
 def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequence[Any]:
-    """Return the listed values, or those of a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
+    """Return the listed values, or expand a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
     if isinstance(declared, list) and declared:
         return declared
     match = _RANGE.fullmatch(declared) if isinstance(declared, str) else None

@@ -198,7 +198,7 @@ class LayerReader:
         return any(self._read_file("evaluations", name, cell.evaluation_where).base.has(key) for name in others)
 
     def _follow_pretraining(self, layers: Layers, cell: DeclaredCell) -> Layers:
-        """Give an evaluation the dataset and the image size that the user has chosen for the pretraining."""
+        """Give an evaluation the dataset and the image size that the user has chosen for pretraining."""
         recipe = self.read_pretraining(cell) if is_file_name(cell.recipe) else None
         for key in _list_inheritable(layers, cell):
             if key in cell.overrides:

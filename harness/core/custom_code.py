@@ -85,7 +85,7 @@ def _read_module(file: Path) -> str:
 
 
 def find_imported_files(source: bytes, path: Path) -> dict[str, Path]:
-    """Return the files that the file `path` imports, also through others, except those of installed packages."""
+    """Return the files that `path` imports, directly or indirectly, excluding installed packages."""
     importlib.invalidate_caches()
     find_roots = cache(_find_roots)
     files: dict[str, Path] = {}

@@ -49,7 +49,7 @@ def map_in_order(
 
 
 def start_daemon_call(function: Callable[[], Result], name: str) -> Future[Result]:
-    """Call a function in a thread for which Python does not wait at its exit, as it would for those of an executor."""
+    """Call a function in a daemon thread; Python would wait for an executor's threads at exit."""
     future: Future[Result] = Future()
 
     def call() -> None:

@@ -54,7 +54,7 @@ def project_root() -> Path:
 
 
 def definitions_root() -> Path:
-    """Return the folder whose experiments/ and tables/ are in use: those of the project, or a job's copies of them."""
+    """Return the folder whose experiments/ and tables/ are in use: the project, or a job's copy of it."""
     return _DEFINITIONS[-1] if _DEFINITIONS else project_root()
 
 

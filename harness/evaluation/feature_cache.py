@@ -177,7 +177,7 @@ class FeatureCache:
         return cached is not None
 
     def _compute(self, split: str) -> LabelledFeatures:
-        """Compute the features that no saved part holds, and return those of the whole split."""
+        """Compute the features that are not cached yet, and return the features of the whole split."""
         features = self._make_zeros(split)
         indices = self.dataset.positions(split)
         stopping = self._extraction.stopping

@@ -28,7 +28,7 @@ class _Work:
     """The work of one kind.
 
     Attributes:
-        weight: The expected time of one unit, as a multiple of that of an image.
+        weight: The expected time of one unit, relative to the time for one image.
         is_guess: Whether the weight is so uncertain that the speed of this work says nothing about other work.
 
     """

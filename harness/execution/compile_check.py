@@ -1,4 +1,4 @@
-"""Check once that compiled code gives the numbers of plain torch, and let runs read the verdict.
+"""Check once that compiled code matches eager mode, and let runs read the verdict.
 
 A command calls `check_compilation` before its runs. The check builds a run's network in one process, and compares both
 variants on a small batch of noise; so it needs neither the dataset nor a trained encoder. It compares the compiled
@@ -54,7 +54,7 @@ from harness.training.step import train_step
 
 CHECK_VERSION = 2  # raise it when the check compares more, so that older verdicts are not trusted
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
-EVALUATION_IMAGES = 8  # in a batch; those of a segmentation are large
+EVALUATION_IMAGES = 8  # per batch; few, because segmentation images are large
 CLASSES = 10  # no classifier is compiled, so any number serves
 LEAST_UPDATES_IN_EPOCH = 16  # so that the compared steps, taken mid-training, come before the end
 

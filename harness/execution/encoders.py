@@ -80,7 +80,7 @@ def load_plain_method(runs: RunsFolder, key: str) -> Method:
     state = load_last_state(runs.attempt_folder(key) / STATE_FILE, TRAIN_AGAIN.format(key=key))
     backbone = spec.describe_backbone()
     with torch.random.fork_rng(devices=[]):
-        # a custom method may draw constants that it does not save, so it is built from the seed of its training
+        # a custom method may draw constants that it does not save, so it is built from the run's seed
         torch.default_generator.manual_seed(spec.seed)
         encoder = None if backbone is None else build_backbone(backbone, runs)
         method = build_method(spec, state.classes, runs.run_folder(key) / METHOD_COPY_NAME, encoder)

@@ -45,7 +45,7 @@ def export_encoder(
 
     With `form` set to `torchvision` or `timm`, the file can be loaded into a model of the library with this name; only
     the weights of the model's classifier are missing. Such a file cannot contain texts, which are therefore written to
-    a JSON file beside it. `image_size` is that of an imported encoder, whose run does not know it. A `snapshot` of the
+    a JSON file beside it. `image_size` is for an imported encoder, whose run does not record it. A `snapshot` of the
     run is exported in place of its final encoder.
     """
     metadata = encoder_metadata(runs, key)
@@ -79,7 +79,7 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     """Return what other projects need to know about an encoder: architecture, inputs, settings, run key and commit.
 
     An encoder expects (x - mean) / std, where x are the red, green and blue values of an image, from 0 to 1.
-    `image_size` is the height and width in pixels of the images of the pretraining; None if that is not known.
+    `image_size` is the height and width in pixels of the pretraining images; None if that is not known.
     They were resized by `interpolation`, with antialiasing if `augmentation_style` is `torchvision`.
     """
     if not (runs.run_folder(key) / "spec.json").exists():

@@ -56,7 +56,7 @@ STATE_REMEDY = "keep it in a buffer of a `Method` class (`register_buffer`), and
 
 
 class _TooFewImagesError(Exception):
-    """Raised if a method fails on a batch that is smaller than that of its run, which may be the only cause."""
+    """Raised if a method fails on a batch that is smaller than the run's batch size, which may be the only cause."""
 
 
 def check_at_first_use(
@@ -197,7 +197,7 @@ def _check_shapes(spec: PretrainSpec, file: Path, runs: RunsFolder) -> None:
 
 
 def _check_updates(spec: PretrainSpec, file: Path, runs: RunsFolder, small: PretrainSpec) -> None:
-    """Raise MethodRefusedError if an interruption changes the training, or if a trained parameter gets no gradient."""
+    """Raise MethodRefusedError if an interruption changes the result, or if a trained parameter gets no gradient."""
     with _deterministic_algorithms():
         whole = _build_small_state(spec, small, file, runs)
         reached = _watch_gradients(whole)

@@ -101,7 +101,7 @@ def _note_replaced_normalisation(run: ActiveRun, spec: PretrainSpec) -> None:
 
 
 def _find_classifier(task: Pretraining) -> nn.Module | None:
-    """Return the linear layer that classifies the encoder's output; None if the pretraining has none."""
+    """Return the linear layer that classifies the encoder's output; None if the run has none."""
     if task.state.method.uses_labels:
         return task.state.method.get_submodule(SUPERVISED_LAYER)
     return task.classifier.layer if task.classifier else None
@@ -128,12 +128,12 @@ def add_test_scores(
 
 
 class OnlineEvaluation:
-    """Measures the kNN accuracy while a pretraining runs, and draws nearest neighbours at its end.
+    """Measures the kNN accuracy during pretraining, and draws nearest neighbours at its end.
 
-    This does not change the training. Neighbours are drawn only for a custom method, transform, backbone or dataset.
+    This does not affect training. Neighbours are drawn only for a custom method, transform, backbone or dataset.
 
     Attributes:
-        knn: how the pretraining measures its accuracy; None without labelled validation images.
+        knn: how the run measures its accuracy; None without labelled validation images.
 
     """
 
@@ -189,7 +189,7 @@ class OnlineEvaluation:
             observer.report(0, {f"pretrain.{name}": value for name, value in metrics.items()})
 
     def save_picture(self, encoder: Encoder, transform_file: Path) -> None:
-        """Draw the picture; if this fails, as on a full GPU, the finished training gets a note and still counts."""
+        """Draw the picture; if this fails, as on a full GPU, the finished run gets a note and still counts."""
         if not self._draws:
             return
         run = self._run

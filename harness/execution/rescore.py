@@ -1,4 +1,4 @@
-"""Score the saved classifier of a finished pretraining on a changed test split, without training again.
+"""Score the saved classifier of a finished pretraining run on a changed test split, without training again.
 
 This begins no attempt, because the encoder and its evaluations must stay valid whatever happens here. Only the record
 is replaced, atomically. Two commands that rescore a run at the same time compute the same scores.
@@ -28,7 +28,7 @@ from harness.training.precision import parameter_dtype
 
 
 def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
-    """Replace the test scores in the record of a finished pretraining, and return the new record."""
+    """Replace the test scores in the record of a finished pretraining run, and return the new record."""
     runs = RunsFolder(Path(context.runs))
     folder = runs.attempt_folder(record.key)
     dataset = open_dataset(spec.data.dataset, Path(context.data))

@@ -1,1 +1,1 @@
-"""Networks: encoders, their heads and norms, and networks for dense tasks. interop/ reads those of other projects."""
+"""Networks: encoders, their heads and norms, and networks for dense tasks. interop/ imports external models."""

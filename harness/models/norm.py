@@ -304,7 +304,7 @@ def _find_obstacle(layer: _BatchNorm) -> str | None:
 
 
 def use_torch_batch_norms(network: nn.Module) -> None:
-    """Replace our batch norms inside `network`, which has adopted none, by those of torch with the same tensors.
+    """Replace our batch norms inside `network`, which has adopted none, by torch's batch norms with the same tensors.
 
     Ours take inputs of any shape. One that follows a 2D convolution becomes a BatchNorm2d, any other a BatchNorm1d.
     """

@@ -38,7 +38,7 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     seeds = []
     for replicate in replicates:
         runs = {"encoder": _describe_run(replicate.encoder_key, results, is_hidden)}
-        if replicate.evaluation_key != replicate.encoder_key:  # or the cell shows metrics of its pretraining
+        if replicate.evaluation_key != replicate.encoder_key:  # otherwise the cell shows pretraining metrics
             runs["evaluation"] = _describe_run(replicate.evaluation_key, results, is_hidden)
         marks = _list_marks(replicate, results)
         seeds.append({"seed": replicate.seed, "state": results.seed_state(replicate), "marks": marks, "runs": runs})

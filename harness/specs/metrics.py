@@ -9,7 +9,7 @@ GRID_EDGE_FLAG = "grid_edge"  # set if an evaluation's best hyperparameter is th
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
 REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
 PROJECTION_UNIFORMITY = "pretrain.uniform"  # the only uniformity that runs of version 0.4 have
-SUPERVISED_SCORES = ("pretrain.top1", "pretrain.top5")  # the accuracies of a supervised pretraining on the test split
+SUPERVISED_SCORES = ("pretrain.top1", "pretrain.top5")  # the test accuracies of a supervised run
 # These classifiers have seen the validation labels, so they have no validation score and cannot select models.
 CLASSIFIER_SCORES = (ONLINE_TOP1, *SUPERVISED_SCORES)
 

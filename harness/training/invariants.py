@@ -80,7 +80,7 @@ class FirstUpdatesCheck:
         low, high = self._method.loss_range()
         for step, used, loss in zip(steps, all_images.T, torch.stack(losses).tolist(), strict=True):
             mistake = _find_image_mistake(used, self._expected(step))
-            # a loss that is not finite is no mistake: the training raises Diverged for it
+            # a loss that is not finite is not a bug: the training loop raises Diverged for it
             is_in_range = low - LOSS_RANGE_TOLERANCE <= loss <= high + LOSS_RANGE_TOLERANCE
             if mistake is None and math.isfinite(loss) and not is_in_range:
                 mistake = f"the loss is {loss:g}, but {self._method.name} only allows {low:g} to {high:g}"

@@ -13,7 +13,7 @@ from harness.core.devices import wait_for_gpu
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 
-BRIEF_METRICS = ("loss", "learning_rate", "gradient_norm")  # logged between the reports of a long training
+BRIEF_METRICS = ("loss", "learning_rate", "gradient_norm")  # logged between the reports of a long run
 
 
 class Diverged(Exception):  # noqa: N818  # divergence is an outcome of a run, not an error
@@ -199,7 +199,7 @@ class Training:
             write = self._observer.report if is_reported else self._observer.log
             write(self.done, {f"{self.task.name}.{name}": value for name, value in (metrics | speed).items()})
         self._logged_step = self.done
-        self._logged_s = time.monotonic()  # a report may take long, as for a kNN accuracy, which is no training
+        self._logged_s = time.monotonic()  # a slow report, such as a kNN accuracy, does not count as training time
 
     def _measure_speed(self) -> dict[str, float]:
         """Return the speed of the steps since the last logged one: the only metrics that differ in a repetition."""

@@ -283,7 +283,7 @@ def alignment_and_uniformity(outputs: Outputs, ranks: Ranks) -> dict[str, Tensor
 def load_calibration_views(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, transform_file: Path | None = None
 ) -> Tensor:
-    """Return the large views of the training's first images in one batch, whatever the number of processes."""
+    """Return the large views of the run's first images in one batch, whatever the number of processes."""
     alone = Ranks(BatchPlan(CALIBRATION_IMAGES, CALIBRATION_IMAGES), None, ranks.device, ranks.threads)
     with closing(open_pretraining_feed(spec, dataset, alone, transform_file, most_views=2)) as feed:
         (batch,) = feed.batches(0, 1)

@@ -31,7 +31,7 @@ class TrainingState:
         method: The method, whose networks must already be on the device of `ranks`.
         optimizer: The settings of the optimizer, except its learning rate.
         learning_rate: A function that returns the learning rate for a step index, counted from 0.
-        total: The number of steps in the whole training.
+        total: The number of steps in the whole run.
         precision: The precision in which the networks compute.
         ranks: The position of this process among all processes.
 
@@ -161,7 +161,7 @@ class TrainingState:
 
     def copy(self) -> TrainingState:
         """Return an independent copy of a state whose networks are not compiled."""
-        # process groups cannot be copied, so the copy uses those of the original
+        # process groups cannot be copied, so the copy shares the original's groups
         return copy.deepcopy(self, {id(self.ranks): self.ranks, id(self.ranks.group): self.ranks.group})
 
     def state_dict(self) -> dict[str, Any]:
@@ -187,7 +187,7 @@ class TrainingState:
 
 
 def _is_layer_of_torch(module: nn.Module) -> bool:
-    """Return whether torch manages the buffers of a module; those of a container were put there by the method."""
+    """Return whether torch manages the buffers of a module; a container's buffers belong to the method."""
     is_container = type(module) in (nn.Module, nn.Sequential, nn.ModuleList, nn.ModuleDict)
     return type(module).__module__.startswith("torch.") and not is_container
 

@@ -82,7 +82,7 @@ def test_a_pretraining_gets_the_fewest_gpus_on_which_it_fits(
     assert found["pretrain"] == {Resources(workers=workers, cpus=12, gpu=1.0, recomputes=recomputes)}
 
 
-def test_with_harness_workers_a_lack_of_memory_is_only_a_warning(table5b: Plan, site: Site) -> None:
+def test_with_harness_devices_a_lack_of_memory_is_only_a_warning(table5b: Plan, site: Site) -> None:
     gpus = ClusterGpus(8, 24)
     with raises_naming(ConfigError, "table5b:byol", "25 GB", "24 GB", "HARNESS_DEVICES=8"):
         predict_resources(table5b, site, gpus)
@@ -192,7 +192,7 @@ def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: s
 
 
 @pytest.mark.parametrize("count", [0, 8])
-def test_harness_workers_applies_to_all_runs_but_small_evaluations(planned: Planner, site: Site, count: int) -> None:
+def test_harness_devices_applies_to_all_runs_but_small_evaluations(planned: Planner, site: Site, count: int) -> None:
     site = replace(site, devices=2)
     gpus = ClusterGpus(count)
     assert widths(planned(expand_table("5b", "laptop", 1)), site, gpus) == {"pretrain": {2}, "linear": {1}}

@@ -420,7 +420,7 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.usefixtures("float64")
-def test_a_constant_rate_needs_no_search_through_the_schedule(tmp_path: Path) -> None:
+def test_a_constant_learning_rate_needs_no_search_through_the_schedule(tmp_path: Path) -> None:
     """Check that an update asks for few rates; examined on ImageNet, a schedule has a hundred million updates."""
     path = write(tmp_path, "self.parameter_groups = {'head': ParameterGroup(constant_rate=True)}")
     spec = custom_method_spec(path)

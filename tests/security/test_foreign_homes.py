@@ -46,7 +46,7 @@ def plant_encoder(folder: Path) -> Path:
 
 
 @pytest.mark.slow
-def test_a_home_that_maps_a_hub_name_to_code_is_refused_until_trusted(
+def test_a_results_directory_that_maps_a_hub_name_to_code_is_refused_until_trusted(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check the best case for an attacker: a real home, unpacked by the same user at the same path."""
@@ -81,7 +81,7 @@ def test_a_checkout_whose_table_names_code_is_refused_until_trusted(
 
 
 @pytest.mark.parametrize("command", ["run mine", "status", "clean --yes", "mlflow sync"])
-def test_a_home_of_an_earlier_version_is_left_alone(
+def test_a_results_directory_of_an_earlier_version_is_left_alone(
     command: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_file(folder / ".harness" / "experiments" / "mine" / "experiment.yaml", b"methods: [evil.py]")
@@ -94,7 +94,7 @@ def test_a_home_of_an_earlier_version_is_left_alone(
 
 
 @pytest.mark.slow
-def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
+def test_a_new_results_directory_is_trusted_and_can_be_moved(folder: Path) -> None:
     with ProcessPoolExecutor(4, get_context("spawn")) as commands:
         homes = [commands.submit(home_folder) for _ in range(4)]
         assert {home.result() for home in homes} == {folder / ".harness"}
@@ -102,7 +102,7 @@ def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
     assert folder.rename(folder.with_name("moved")) / ".harness" == home_folder()
 
 
-def test_the_home_of_another_user_cannot_be_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_results_directory_of_another_user_cannot_be_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a folder like /tmp, in which somebody else can make a real home, and fill it later."""
     home = home_folder()
     if os.geteuid() == 0:
@@ -124,7 +124,7 @@ def test_a_checkout_that_another_user_adds_to_a_trusted_folder_is_refused(
         paths.project_root()
 
 
-def test_a_link_to_a_trusted_home_proves_nothing(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_link_to_a_trusted_results_directory_proves_nothing(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "inner" / "experiments" / "recipes").mkdir(parents=True)
     (folder / "inner" / ".harness").symlink_to(home_folder())
     monkeypatch.chdir("inner")
@@ -149,7 +149,7 @@ def test_the_own_checkout_needs_no_proof(way: str, folder: Path, monkeypatch: py
 
 
 @pytest.mark.slow
-def test_a_plan_makes_a_home_only_if_it_needs_one(folder: Path) -> None:
+def test_a_plan_makes_a_results_directory_only_if_it_needs_one(folder: Path) -> None:
     assert (main(["plan", "5b"]), main(["status"]), list(folder.iterdir())) == (0, 0, [])
     assert main(["plan", "byol_r50_300ep", "--set", "data.image_size=20"]) == 0  # counts a network, and keeps the count
     assert (home_folder() / "costs").is_dir()

@@ -207,7 +207,7 @@ def test_an_evaluation_that_was_retired_alone_does_not_return_with_its_encoder(
     assert [record.key for record in restore_runs(runs, [alone])] == [alone]
 
 
-def test_retiring_in_a_read_only_home_gets_one_sentence(
+def test_retiring_in_a_read_only_results_directory_gets_one_sentence(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key = write(tiny[0], "done").key

@@ -47,7 +47,7 @@ def test_five_updates_equal_the_release() -> None:
             torch.testing.assert_close(weight.detach(), expected, rtol=1e-5, atol=1e-6, msg=f"{name}, {step}")
 
 
-def test_the_rate_is_adapted_without_weight_decay() -> None:
+def test_the_learning_rate_is_adapted_without_weight_decay() -> None:
     """Check that LARS also adapts the rate at a weight decay of 0, as in Table 15b."""
     w = torch.randn(7, 5)
     g = torch.randn(7, 5)

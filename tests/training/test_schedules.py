@@ -29,7 +29,7 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
     np.testing.assert_allclose(taus, GOLDEN[f"sched{epochs}_tau"], rtol=0, atol=1e-6)
 
 
-def test_the_rate_starts_and_ends_at_0() -> None:
+def test_the_learning_rate_starts_and_ends_at_0() -> None:
     assert warmup_and_decay(0, 100, 10, 2.0) == 0
     assert warmup_and_decay(5, 100, 10, 2.0) == pytest.approx(1.0)
     assert warmup_and_decay(10, 100, 10, 2.0) == pytest.approx(2.0)
@@ -40,7 +40,7 @@ def test_the_rate_starts_and_ends_at_0() -> None:
     assert cosine_tau(100, 100, 0.99) == 1
 
 
-def test_without_a_warm_up_the_rate_starts_at_its_peak() -> None:
+def test_without_a_warm_up_the_learning_rate_starts_at_its_peak() -> None:
     assert warmup_and_decay(0, 100, 0, 2.0) == pytest.approx(2.0)
 
 
@@ -49,19 +49,19 @@ def test_batches_continue_across_epochs() -> None:
     assert total_updates(3, 10, 4) == 7
 
 
-def test_adams_rate_does_not_depend_on_the_batch_size() -> None:
+def test_adams_learning_rate_does_not_depend_on_the_batch_size() -> None:
     assert peak_learning_rate(3e-4, 128, "adam") == 3e-4
     assert peak_learning_rate(0.3, 4096, "lars") == peak_learning_rate(0.3, 4096) == pytest.approx(4.8)
 
 
-def test_a_rate_without_decay() -> None:
+def test_a_learning_rate_without_decay() -> None:
     """Check that the learning rate of the RAFT paper is constant after the warm-up."""
     rates = [warmup_and_decay(k, 100, 10, 2.0, "none") for k in range(100)]
     assert rates[:10] == [warmup_and_decay(k, 100, 10, 2.0) for k in range(10)]
     assert set(rates[10:]) == {2.0}
 
 
-def test_a_rate_falls_to_a_tenth_at_each_drop() -> None:
+def test_a_learning_rate_falls_to_a_tenth_at_each_drop() -> None:
     """Check the update at which each drop of the learning rate occurs in segmentation and detection."""
     wanted = [(0, 0.1), (20_999, 0.1), (21_000, 0.01), (26_999, 0.01), (27_000, 0.001), (29_999, 0.001)]
     for update, rate in wanted:

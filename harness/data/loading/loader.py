@@ -166,7 +166,7 @@ class MemoryReader:
 
 
 class PillowReader:
-    """Reads batches with Pillow. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
+    """Reads batches with Pillow. Crops and augmentations match FFCV's, but pixel values may differ by 1."""
 
     def __init__(self, beton: Beton, threads: int) -> None:
         self.beton = beton

@@ -1,7 +1,7 @@
 """Load the views of a custom transform in the worker processes of torch's DataLoader.
 
 There is always at least one worker. The transform seeds the global generators for each image, so it must not share a
-process with the training, or with Ray's threads.
+process with the training loop, or with Ray's threads.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ class _TransformedImages(Dataset[list[Tensor] | Exception]):
 
 def _prepare_worker(_number: int) -> None:
     gc.freeze()  # collecting garbage of the training process, such as CUDA tensors, would crash a forked worker
-    os.setpgid(0, 0)  # Ctrl-C must reach only the training, which saves a checkpoint and then stops its workers
+    os.setpgid(0, 0)  # Ctrl-C must reach only the main process, which saves a checkpoint and stops its workers
     start_daemon_call(_exit_with_parent, "parent")
 
 

@@ -337,7 +337,7 @@ def _use_validation_as_test(listing: _ImageListing, say: Say) -> _ImageListing:
 
 
 def has_old_splits(dataset: Dataset) -> bool:
-    """Return whether a custom dataset trains on images that are now held out, as those of version 0.4 may."""
+    """Return whether a custom dataset trains on images that are now held out, as datasets from version 0.4 may."""
     names = read_file(dataset.folder / NAMES_FILE).decode().splitlines()
     if dataset.manifest.source == PARQUET_SOURCE:
         files = [name.rpartition("/")[0] for name in names]

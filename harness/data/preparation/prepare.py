@@ -440,7 +440,7 @@ def explain_write_errors(directory: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if is_storage_failure(error):  # it may be that of the original images
+        if is_storage_failure(error):  # the storage with the original images may have failed
             raise
         if is_disk_full(error):
             problem = "no space is left; free some space"

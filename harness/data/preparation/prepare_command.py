@@ -128,7 +128,7 @@ def prepare_with_progress(
 
 
 def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -> None:
-    """Generate those of the datasets that are missing and need no files from their owners."""
+    """Generate the missing datasets that need no source files."""
     for name in sorted(filter(is_generated, names)):
         if not _is_prepared(name, directory):
             run_prepare_command(name, PrepareOptions(), directory, say)

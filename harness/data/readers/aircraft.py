@@ -20,7 +20,7 @@ TITLE = "FGVC-Aircraft"
 LAYOUT = "fgvc-aircraft-2013b/data with images/ and the lists of variants, or fgvc-aircraft-2013b.tar.gz"
 WHERE = "the FGVC-Aircraft page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft/)"
 _SERVER = "https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft"
-# torchvision has no checksum for this file; this is that of its port to R
+# torchvision has no checksum for this file; this one comes from torchvision for R
 OWNER_FILES = {f"{_SERVER}/archives/fgvc-aircraft-2013b.tar.gz": "d4acdd33327262359767eeaa97a4f732"}
 # the classes that `write_synthetic` generates
 SYNTHETIC_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")

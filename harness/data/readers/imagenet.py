@@ -155,7 +155,7 @@ def _from_tars(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
 
 
 def _label_validation_images(folder: DatasetFolder, files: Sequence[str], classes: tuple[str, ...]) -> dict[str, int]:
-    """Return the class numbers of those of the sorted validation images `files` that belong to `classes`."""
+    """Return the class numbers of the sorted validation images `files` that belong to `classes`."""
     if (folder.root / KAGGLE_LABELS_FILE).is_file():
         wnids = _read_kaggle_classes(folder, files)
     else:

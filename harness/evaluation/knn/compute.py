@@ -28,11 +28,11 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 
 VOTE_BATCH = 256  # number of images whose neighbours are searched together
-# the multiply-adds of a ResNet-50 for one pixel, by which the progress of votes is weighed against that of features
+# a ResNet-50's multiply-adds per pixel, used to weight voting against feature extraction in the progress report
 PIXEL_MULTIPLY_ADDS = 80_000
 CHUNK_IMAGES = 1 << 14  # number of training images that are compared at a time, which limits the memory
 NEIGHBOURS, TEMPERATURE = 20, 0.07  # for the online kNN monitor during pretraining
-MOST_ONLINE_IMAGES = 100_000  # their features must fit on every GPU beside the pretraining: 0.4 GB for a ResNet-50
+MOST_ONLINE_IMAGES = 100_000  # their features must fit on every GPU during pretraining: 0.4 GB for a ResNet-50
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class FeatureBank:
 
 
 class KnnClassifier:
-    """Classifies images by their features and those of the training images.
+    """Classifies images by their nearest training images in feature space.
 
     Every process holds the features of all training images, and classifies a part of the other images.
     """

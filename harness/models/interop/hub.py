@@ -36,7 +36,7 @@ _LOADING_SETTINGS = re.compile(r".*(backbone|quantization).*|attribute_map|archi
 
 
 def fetch_model(name: str, folder: Path, say: Callable[[str], None]) -> None:
-    """Fetch the model `name` into `folder`; the weights are fetched only if its configuration is that of an encoder."""
+    """Fetch the model `name` into `folder`; the weights are fetched only if its config describes an encoder."""
     if not _fetch_file(name, CONFIG_FILE, folder, is_first=True):
         raise ConfigError(f"{name} has no {CONFIG_FILE} on the hub", "download its checkpoint and pass that file")
     if find_library(read_json_object(folder / CONFIG_FILE, name), name) == "transformers":
@@ -109,7 +109,7 @@ def is_model_folder(path: Path) -> bool:
 
 def with_its_folder(path: Path) -> Path:
     """Return the folder of a model for the file of its weights, which does not say how to build it; else `path`."""
-    with suppress(ConfigError):  # the files beside it may be those of any other project
+    with suppress(ConfigError):  # the files beside it may belong to any other project
         if path.name in WEIGHTS_FILES and list_weights_files(path.parent, "") == [path]:
             config = read_json_object(path.parent / CONFIG_FILE, "")
             if {"architecture", "model_type"} & config.keys():
@@ -155,7 +155,7 @@ def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "
 
 
 def _list_setting_names(config: Mapping[str, Any]) -> list[str]:
-    """Return the names of all settings, also those of the models inside a model, but not the names of classes."""
+    """Return the names of all settings, including the settings of nested models, but no class names."""
     names: list[str] = []
     waiting: list[Any] = [dict(config)]
     while waiting:

@@ -307,7 +307,7 @@ def read_metadata(path: Path) -> dict[str, str]:
 
 
 def read_style(metadata: dict[str, str], path: Path) -> ViewStyle:
-    """Return the style of the pretraining, if `harness export` has written it into the metadata of a file."""
+    """Return the pretraining augmentation style, if `harness export` has written it into a file's metadata."""
     if "augmentation_style" not in metadata:
         return PAPER_STYLE
     try:
@@ -330,6 +330,6 @@ def read_exported_preprocessing(checkpoint: Path) -> tuple[EncoderConventions, V
 
 
 def read_image_size(path: Path) -> int | None:
-    """Return the image size of the pretraining, which `harness export` writes into a valid safetensors file."""
+    """Return the pretraining image size, which `harness export` writes into a valid safetensors file."""
     size = read_metadata(path).get("image_size", "")
     return int(size) if re.fullmatch(r"[1-9][0-9]{0,4}", size) else None

@@ -127,7 +127,7 @@ class Plotter:
     def published_curve(
         self, axes: Axes, label: str, table: str, cell: str, metric: str, values: Mapping[float, float]
     ) -> None:
-        """Plot values from the paper's text, which are given by the fraction of the training."""
+        """Plot values from the paper's text, whose positions are fractions of the training length."""
         epochs = self.read_setting(table, cell, "schedule.epochs")
         rows = [{"x": fraction * epochs, "y": value} for fraction, value in values.items()]
         points = self._keep(axes, rows, series=label, of="paper", form="points", **self._locate(table, cell, metric))

@@ -295,7 +295,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
 
 
 def _list_cells(expansion: ExpandedTable) -> list[DeclaredCell]:
-    """Return the cells with the first evaluation, row by row, except for the encoders before their training."""
+    """Return the cells with the first evaluation, row by row, except for the baselines before training."""
     cells = [expansion.declared[cell] for cell in expansion.row_values if not expansion.declared[cell].repeats]
     return sorted(cells, key=lambda cell: expansion.rows.index(cell.row))
 

@@ -83,7 +83,9 @@ def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
     assert not [path for path in (small / "runs").rglob(".*") if path.is_file()], "partial files must be deleted"
 
 
-def test_a_read_only_home_is_named_before_any_training(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_results_directory_is_named_before_any_training(
+    small: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
     with raises_naming(ConfigError, f"HARNESS_HOME={small / 'home'}", "Read-only file system"):
