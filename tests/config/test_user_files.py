@@ -496,6 +496,8 @@ def test_an_experiment_of_version_0_4_keeps_its_runs(
     def list_keys(target: str, **options: Any) -> set[str]:
         return {one.evaluation_key for one in expand(target, **options).values()}
 
+    # synthetic datasets have been renamed since, and nothing else may change a key
+    monkeypatch.setattr("harness.config.profile.SYNTHETIC_SUFFIX", "-stand-in")
     folder = saved_file("old").parent
     (folder / COPIES).mkdir(parents=True)
     for name, text in OLD_FILES.items():
