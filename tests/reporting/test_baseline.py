@@ -88,7 +88,7 @@ def test_a_verdict_compares_our_interval_with_the_published_sign(
     difference = build(name, **options).differences[place]
     assert difference.ours is not None
     assert difference.verdict == (verdict and VERDICTS[verdict])
-    assert difference.is_significant == verdict.endswith("sign")
+    assert difference.is_significant == verdict.endswith("direction")
 
 
 @pytest.mark.parametrize(
