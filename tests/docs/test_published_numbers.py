@@ -48,8 +48,7 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
     assert [drawing.figure for drawing in drawings] == list(FIGURES)
     for name, table in report.tables.items():
         for number in table.expected_numbers:
-            is_newer_than_the_runs = number.metric == "pretrain.representation_uniform"
-            assert number.status == ("unmeasured" if is_newer_than_the_runs else "complete"), name
+            assert number.status == "complete", name
 
     shown = {key for expansion in study.selection.expansions for key in expansion.runs()}
     assert shown.issuperset(ResultsFile(RESULTS / "laptop.json.gz").keys()), "every recorded seed is shown"
