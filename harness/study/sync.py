@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
 
 RUNS_PER_TURN = 16  # active runs to sync at a time, which limits the load on shared storage
-ROWS_PER_POLL = 4  # on average, for each active run; a row costs up to 0.2 s of CPU time
+ROWS_PER_POLL = 4  # on average, for each active run, because sending rows takes CPU time from training
 REPORT_WAITING_S = 60.0  # after this timeout, a report uses the local records and leaves the sync for later
 STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
@@ -156,7 +156,7 @@ class BackgroundSync:
         self._mlflow = open_mlflow(site)
         self._expansions = plan.expansions
         self._waiting = [run.key for run in plan.missing]
-        self._polls = Counter[str]()
+        self._polls = Counter[tuple[str, str | None]]()  # by run key and state, so a new state is sent at once
         self._periods = {run.key: math.ceil(len(run.cells) / ROWS_PER_POLL) for run in plan.missing}
         self._warnings: set[str] = set()
         self._stop = threading.Event()
@@ -178,8 +178,8 @@ class BackgroundSync:
         """Sync the next group of runs."""
         polled = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
         records = self._site.runs.read_all(polled, self._warn_once)
-        finished = {key for key, record in records.items() if record.state in FINISHED_STATES}
-        due = finished | {key for key in polled if self._polls[key] % self._periods[key] == 0}
+        states = {key: records[key].state if key in records else None for key in polled}
+        due = {key for key, state in states.items() if self._polls[key, state] % self._periods[key] == 0}
         for defined, expansion in zip(self._definitions, self._expansions, strict=True):
             for replicate in expansion.replicates:
                 if self._stop.is_set():
@@ -187,10 +187,10 @@ class BackgroundSync:
                 if not due.isdisjoint(replicate.keys):
                     asked = replace(expansion, replicates=(replicate,))
                     self._mlflow.send_rows(defined, asked, self._site.runs, self._warn_once)
-        self._polls.update(polled)
+        self._polls.update(states.items())
         for key in polled:
             self._waiting.remove(key)
-            if key not in finished:
+            if states[key] not in FINISHED_STATES:
                 self._waiting.append(key)
 
     def _warn_once(self, line: str) -> None:

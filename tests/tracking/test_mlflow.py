@@ -396,7 +396,7 @@ def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
 
 
 @pytest.mark.slow
-def test_a_widely_shared_run_sends_its_progress_less_often_and_its_result_at_once(
+def test_a_widely_shared_run_sends_its_progress_less_often_and_a_new_state_at_once(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rows = 3 * ROWS_PER_POLL
@@ -406,12 +406,12 @@ def test_a_widely_shared_run_sends_its_progress_less_often_and_its_result_at_onc
     monkeypatch.setattr(Mlflow, "send_rows", lambda *arguments: sent.append(arguments))
     background = BackgroundSync(site, plan, {shared.key})
     counts = []
-    for state in ("running", "running", "running", "running", "done"):
+    for state in ("running", "running", "running", "running", "failed", "failed", "done"):
         write_run(site.runs, shared.spec, state, updates=())
         sent.clear()
         background.send()
         counts.append(len(sent))
-    assert counts == [rows, 0, 0, rows, rows]
+    assert counts == [rows, 0, 0, rows, rows, 0, rows]
 
 
 @pytest.mark.slow
