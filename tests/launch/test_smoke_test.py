@@ -36,5 +36,5 @@ def test_the_duration_counts_starts_in_a_row(short_runs: tuple[PlannedRun, ...])
     one_node = describe_duration(short_runs, demands, 8)
     starts, least, most = sorted(map(int, re.findall(r"\d+", one_node)))
     assert (most - least, starts) == (20, 10)
-    assert 20 < least < 30, "512 updates of 4,096 images take minutes on eight GPUs"
+    assert 20 < least < 30, "512 steps of 4,096 images take minutes on eight GPUs"
     assert mentions(describe_duration(short_runs, demands, 800), 6, 12)
