@@ -63,20 +63,27 @@ def describe_origin(*tables: Table) -> str:
     and whether the code has changed since.
     """
     origin = tables[0].origin if tables else ""
-    commits = {_name_commit(*pair) for table in tables for pair in table.exported_commits.items()}
-    if not (origin and commits):
+    commits_by_version = defaultdict(set)
+    for table in tables:
+        for commit, version in table.exported_commits.items():
+            commits_by_version[version].add(_name_commit(commit))
+    if not (origin and commits_by_version):
         return origin
+    sources = []
+    for version, commits in sorted(commits_by_version.items()):
+        names = sorted(commits)
+        sources += [f"version {version} ({', '.join(names)})"] if version else names
     changed = "; the code has changed since" if any(table.changed_code for table in tables) else ""
-    return escape_controls(f"{origin} They were produced by {join_words(sorted(commits))}{changed}.")
+    return escape_controls(f"{origin} They were produced by {join_words(sources)}{changed}.")
 
 
-def _name_commit(commit: str, version: str) -> str:
+def _name_commit(commit: str) -> str:
     if commit in ("", "unknown"):
         return "an unknown commit"
     name = f"commit {commit[:7]}"
     if commit.endswith("+changes"):
         name += " with uncommitted changes"
-    return f"version {version} ({name})" if version else name
+    return name
 
 
 def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:

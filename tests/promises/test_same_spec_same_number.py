@@ -31,10 +31,7 @@ def test_a_plan_has_the_recorded_keys(profile: str) -> None:
 
 def test_the_published_runs_are_still_found() -> None:
     results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz")
-    # seeds 1 and 2 were recorded before this metric existed
-    is_newer = (results["metric"] == "pretrain.representation_uniform") & (results["seed"] > 0)
-    assert set(results["state"][is_newer]) == {"unmeasured"}
-    assert set(results["state"][~is_newer]) == {"done"}
+    assert set(results["state"]) == {"done"}
     means = results.query("metric == 'linear_imagenet.top1'").groupby("cell")["value"].mean()
     assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/quickstart.md
 

@@ -37,7 +37,7 @@ have 50 test images, so one image is worth two points.
 ```
 make report FROM={RESULTS}    # rebuilds these tables and figures in tables/built/, without training
 make paper FROM={RESULTS}     # rebuilds the PDF
-make tables && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in 1.5 to 3 hours
+make tables && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in 1.5 to 4 hours
 ```
 """
 
