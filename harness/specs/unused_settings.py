@@ -48,7 +48,8 @@ def list_unused_settings(tree: ast.Module, definition: _Definition, parameters: 
 def list_descriptive_settings(tree: ast.Module) -> tuple[str, ...]:
     """Return the settings that a class's recipe may declare as a description, even if the code never reads them."""
     widths = ("model.projector", "model.predictor")  # the plan estimates the memory from them
-    return widths if "cosine_tau" in _list_names(tree) else (*widths, "objective.tau_schedule")
+    settings = (*widths, "model.init")  # the user may replace the ResNet with an encoder that brings its own weights
+    return settings if "cosine_tau" in _list_names(tree) else (*settings, "objective.tau_schedule")
 
 
 def explain_unused_setting(method: str, setting: str) -> str:

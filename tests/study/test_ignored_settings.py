@@ -194,6 +194,12 @@ def test_the_method_check_refuses_a_setting_that_the_source_does_not_rule_out(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", soak_except(EXAMPLE_METHODS, "moco"))
+def test_the_example_methods_accept_a_timm_encoder(name: str) -> None:
+    assert Study(method=name, set={"encoder": TIMM}).check().plan.missing
+
+
+@pytest.mark.slow
 def test_the_method_check_accepts_a_late_read_and_only_warns_in_a_comparison(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
