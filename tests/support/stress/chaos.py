@@ -55,7 +55,7 @@ def draw_faults(seed: int) -> list[Fault]:
     draw.shuffle(chosen)
     shares = [LAST_FAULT_FRACTION * (place + draw.random()) / len(chosen) for place in range(len(chosen))]
     downs = [draw.uniform(*DOWN_SECONDS) if kind in LASTING_FAULTS else 0.0 for kind in chosen]
-    faults = [Fault(*told) for told in zip(chosen, shares, downs, strict=True)]
+    faults = [Fault(*fields) for fields in zip(chosen, shares, downs, strict=True)]
     return sorted([*faults, Fault("read", draw.uniform(*READ_FAULT_FRACTIONS), 0.0)], key=lambda fault: fault.share)
 
 
@@ -74,16 +74,16 @@ class ChaosTest:
         ended = subprocess.run(**command, capture_output=True, timeout=UNDISTURBED_SECONDS, check=False)
         assert ended.returncode == 0, ended.stdout + ended.stderr
         runs = RunsFolder(self._quiet.home / "runs")
-        self._updates = {key: last_step(self._quiet.home, key) for key in runs.keys()}  # noqa: SIM118
-        told = f"{len(self._updates)} runs, {sum(self._updates.values())} updates"
-        say(f"undisturbed: {told} in {time.monotonic() - began:.1f} s")
+        self._steps = {key: last_step(self._quiet.home, key) for key in runs.keys()}  # noqa: SIM118
+        size = f"{len(self._steps)} runs, {sum(self._steps.values())} steps"
+        say(f"undisturbed: {size} in {time.monotonic() - began:.1f} s")
 
     def run_with_faults(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
         checkout = self._checkout(f"seed-{seed}")
         draw = random.Random(seed)
-        with DisturbedSweep(checkout, self._updates, self._say, self._data, rival) as disturbed:
+        with DisturbedSweep(checkout, self._steps, self._say, self._data, rival) as disturbed:
             for fault in faults:
                 disturbed.inject(fault, draw)
             disturbed.end()

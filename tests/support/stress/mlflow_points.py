@@ -28,8 +28,8 @@ class PointDifference:
 def compare_with_mlflow(runs: RunsFolder, uri: str) -> PointDifference:
     """Compare the runs in a folder with the rows that MLflow's saved views show, where each must be in one row.
 
-    A run that has resumed from a checkpoint has reported some updates twice, and MLflow must have one of the two.
-    Every point is required, so the runs must be too short for thinning: at most 5,000 updates, or only reports.
+    A run that has resumed from a checkpoint has reported some steps twice, and MLflow must have one of the two.
+    Every point is required, so the runs must be too short for thinning: at most 5,000 steps, or only reports.
     """
     valid: Counter[Place] = Counter()
     reported: set[Point] = set()

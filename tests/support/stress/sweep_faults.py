@@ -84,14 +84,14 @@ class DisturbedSweep:
     """Runs MLflow, PostgreSQL and the sweep inside a `with` block."""
 
     def __init__(
-        self, checkout: Checkout, updates: dict[str, int], say: Callable[[str], None], data: str, rival: bool
+        self, checkout: Checkout, steps: dict[str, int], say: Callable[[str], None], data: str, rival: bool
     ) -> None:
-        """Prepare the servers; `updates` gives the number of steps of each run by key.
+        """Prepare the servers; `steps` gives the number of steps of each run by key.
 
         With `rival`, a second sweep of the same table runs in another PID namespace; its workers suffer faults too.
         """
         self._isolations: list[tuple[str, ...]] = [(), IN_PID_NAMESPACE] if rival else [()]
-        self._checkout, self._updates, self._say = checkout, updates, say
+        self._checkout, self._steps, self._say = checkout, steps, say
         self._folder = checkout.home.parent
         self._postgres = PostgresServer()
         self._server = MlflowServer(self._folder, self._postgres.uri)
@@ -139,7 +139,7 @@ class DisturbedSweep:
             "read": self._fail_reads,
         }
         what = causes.get(fault.kind, self._kill_server)(fault, draw)
-        self._tell(f"{share:4.0%} of the updates are made: {what}")
+        self._tell(f"{share:4.0%} of the steps are done: {what}")
 
     def end(self) -> None:
         """Wait for the end of the sweep, then send MLflow the results that it missed while a server was down."""
@@ -167,8 +167,8 @@ class DisturbedSweep:
         self._say(f"{time.monotonic() - self._began:6.1f} s: {what}")
 
     def _share(self) -> float:
-        made = sum(last_step(self._checkout.home, key) for key in self._updates)
-        return made / sum(self._updates.values())
+        made = sum(last_step(self._checkout.home, key) for key in self._steps)
+        return made / sum(self._steps.values())
 
     def _until(self, happens: Callable[[], object]) -> None:
         """Wait for an event, and restart a sweep that ended with a failed run, as a user would."""
