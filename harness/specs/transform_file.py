@@ -35,10 +35,11 @@ def read_transform(path: Path) -> TransformSource:
     with locate_mistakes(display_name):
         tree = ast.parse(source)
         constants = _find_constants(tree)
-        mean = _read_channels(constants, "MEAN", tuple[Share, Share, Share]) or IMAGENET_MEAN
-        std = _read_channels(constants, "STD", tuple[Positive, Positive, Positive]) or IMAGENET_STD
         crops = _read_crops(constants)
         _check_builder(tree, sizes=max(1, len(crops)))
+        _check_normalisation_declared(tree, constants)
+        mean = _read_channels(constants, "MEAN", tuple[Share, Share, Share])
+        std = _read_channels(constants, "STD", tuple[Positive, Positive, Positive])
     return TransformSource(sha256=register_code(source, path), mean=mean, std=std, crops=crops)
 
 
@@ -74,10 +75,21 @@ def _find_bound_name(node: ast.AST) -> str:
     return ""
 
 
+def _check_normalisation_declared(tree: ast.Module, constants: dict[str, ast.expr]) -> None:
+    """Require MEAN and STD, because evaluations do not call the transform, but must normalise images as it does."""
+    missing = [name for name in ("MEAN", "STD") if name not in constants]
+    if not missing:
+        return
+    problem = f"does not declare {' and '.join(missing)}, which evaluations need to normalise images"
+    remedy = (
+        f"add two lines with the values that your transform passes to Normalize: `MEAN = {IMAGENET_MEAN}` and "
+        f"`STD = {IMAGENET_STD}` for ImageNet's values, or `MEAN = 0` and `STD = 1` if it does not normalise"
+    )
+    raise CodeFileError(tree, f"{problem}; {remedy}")
+
+
 def _read_channels(constants: dict[str, ast.expr], name: str, hint: Any) -> Any:
     """Return the values of a constant for red, green and blue; one number stands for all three."""
-    if name not in constants:
-        return None
     value = read_literal(constants[name])
     channels = list(value) if isinstance(value, list | tuple) else [value]
     if len(channels) == 1:

@@ -15,7 +15,7 @@ from safetensors import safe_open
 import harness
 from harness.cli import main
 from harness.launch.cost import read_network_costs
-from harness.specs.datasets import IMAGENET_STD
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.study.job import open_job, write_job
 from harness.study.selection import select_request
 from tests.support import CHECKOUT
@@ -24,7 +24,9 @@ from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run
 
 pytestmark = pytest.mark.usefixtures("project")
 EXAMPLE = CHECKOUT / "examples" / "my_transform.py"
-BUILDER = "\ndef build_transform(*sizes): ...\n"
+FUNCTION = "\ndef build_transform(*sizes): ...\n"
+IMAGENET = f"MEAN = {IMAGENET_MEAN}\nSTD = {IMAGENET_STD}\n"
+BUILDER = FUNCTION + IMAGENET
 CROPS = "CROP_SIZES = (224, 96)\nCROP_COUNTS = (2, 6)"
 MINE = {"augmentations": "mine.py"}
 
@@ -64,7 +66,7 @@ def test_read_only_commands_do_not_run_the_file() -> None:
 
 def test_a_grid_mixes_presets_and_files_each_with_its_normalisation() -> None:
     Path("recipe.yaml").write_text("extends: byol_r50_300ep\ndata: {mean: [0.1, 0.1, 0.1], std: [0.2, 0.2, 0.2]}")
-    Path("declared.py").write_text("MEAN: float = 0.5\nSTD = [0.1, 0.2, 0.3]" + BUILDER)
+    Path("declared.py").write_text("MEAN: float = 0.5\nSTD = [0.1, 0.2, 0.3]" + FUNCTION)
     Path("usual.py").write_text(BUILDER)
     runs = plan_runs("recipe.yaml", grid={"augmentations": ["byol", "declared.py", "usual.py"]})
     assert {run.spec.normalisation for run in runs} == {
@@ -77,10 +79,10 @@ def test_a_grid_mixes_presets_and_files_each_with_its_normalisation() -> None:
 
 def test_a_recipe_names_a_file_beside_it_and_a_preset_replaces_it() -> None:
     Path("lab").mkdir()
-    Path("lab/mine.py").write_text("MEAN = 0.5" + BUILDER)
+    Path("lab/mine.py").write_text("MEAN, STD = 0.5, 0.25" + FUNCTION)
     Path("lab/recipe.yaml").write_text("extends: byol_r50_300ep\ndata: {views: mine.py}")
     (run,) = plan_runs("lab/recipe.yaml")
-    assert run.spec.normalisation == ((0.5, 0.5, 0.5), IMAGENET_STD)
+    assert run.spec.normalisation == ((0.5, 0.5, 0.5), (0.25, 0.25, 0.25))
     (replaced,) = plan_runs("lab/recipe.yaml", set={"augmentations": "byol"})
     assert replaced.spec.data == plan_runs("byol_r50_300ep")[0].spec.data
 
@@ -118,11 +120,14 @@ def test_a_job_keeps_the_transform_that_was_submitted(project: Path) -> None:
         ("transform = None", ["mine.py:1", "build_transform(image_size)"]),
         ("\ndef build_transform(): ...", ["mine.py:2", "image_size"]),
         (f"{CROPS}\ndef build_transform(size): ...", ["mine.py:3", "CROP_SIZES"]),
-        ("MEAN = stats['mean']" + BUILDER, ["mine.py:1", "stats['mean']"]),
-        ("from stats import MEAN" + BUILDER, ["mine.py:1", "MEAN"]),
-        ("STD = 0.5\nSTD *= 2" + BUILDER, ["mine.py:2", "STD"]),
-        ("STD = 0" + BUILDER, ["mine.py:1", "STD"]),
-        ("MEAN = (0.5, 0.5)" + BUILDER, ["mine.py:1", "MEAN"]),
+        (FUNCTION, ["mine.py:1", *IMAGENET.splitlines()]),
+        ("MEAN = 0.5" + FUNCTION, ["mine.py:1", "STD"]),
+        ("STD = 0.5" + FUNCTION, ["mine.py:1", "MEAN"]),
+        ("MEAN = stats['mean']\nSTD = 1" + FUNCTION, ["mine.py:1", "stats['mean']"]),
+        ("from stats import MEAN" + FUNCTION, ["mine.py:1", "MEAN"]),
+        ("STD = 0.5\nSTD *= 2" + FUNCTION, ["mine.py:2", "STD"]),
+        ("MEAN, STD = 0, 0" + FUNCTION, ["mine.py:1", "STD"]),
+        ("MEAN = (0.5, 0.5)\nSTD = 1" + FUNCTION, ["mine.py:1", "MEAN"]),
         ("CROP_SIZES = (224, 96)" + BUILDER, ["mine.py:1", "CROP_COUNTS"]),
         ("CROP_SIZES, CROP_COUNTS = (224, 96), (1, 6)" + BUILDER, ["mine.py:1", "CROP_COUNTS"]),
         (CROPS + BUILDER, ["CROP_COUNTS", 8]),
@@ -163,7 +168,7 @@ def test_only_pretraining_accepts_a_transform() -> None:
 @pytest.mark.slow
 def test_a_fixed_size_is_refused_before_any_run(capsys: pytest.CaptureFixture[str]) -> None:
     Path("mine.py").write_text(
-        "from lightly.transforms import BYOLTransform\ndef build_transform(_): return BYOLTransform()"
+        f"from lightly.transforms import BYOLTransform\n{IMAGENET}def build_transform(_): return BYOLTransform()"
     )
     assert main(["run", "byol", "--set", "augmentations=mine.py"]) == 2
     assert mentions(capsys.readouterr().err, "mine.py", 16, "--set image_size=224")

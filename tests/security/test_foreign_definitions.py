@@ -96,7 +96,7 @@ def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
 
 
 def test_a_transform_is_never_executed(folder: Path) -> None:
-    code = 'open("executed", "w").close()\n\ndef build_transform(image_size): ...\n'
+    code = 'open("executed", "w").close()\nMEAN, STD = 0, 1\ndef build_transform(image_size): ...\n'
     (folder / "mine.py").write_text(code)
     file = f"{COPIES}/theirs.py"
     keys = {"set": {"data.views": file}}

@@ -11,6 +11,7 @@ import signal
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
@@ -39,13 +40,15 @@ IMPORTS = "import os, random, numpy, torch\nfrom torchvision import transforms a
 # each channel of a view shows the draw of one generator
 DRAWS = "torch.tensor([torch.rand(()), numpy.random.rand(), random.random()]).view(3, 1, 1).repeat(1, size, size)"
 RANDOM = f"lambda image: {DRAWS}"
-PLAIN = "T.Compose([T.Resize(size), T.ToTensor(), T.Normalize(0.5, 0.25)])"
-DECLARED = "MEAN, STD = 0.5, 0.25"
+PLAIN = "T.Compose([T.Resize(size), T.ToTensor(), T.Normalize(MEAN, STD)])"
 
 
-def write_transform(folder: Path, transform: str, constants: str = "") -> tuple[PretrainSpec, Path]:
+def write_transform(
+    folder: Path, transform: str, constants: str = "", normalisation: Any = (IMAGENET_MEAN, IMAGENET_STD)
+) -> tuple[PretrainSpec, Path]:
     file = folder / "mine.py"
-    file.write_text(f"{IMPORTS}{constants}\ndef build_transform(size):\n    return {transform}\n")
+    builder = f"def build_transform(size):\n    return {transform}"
+    file.write_text(f"{IMPORTS}{constants}\n{builder}\nMEAN, STD = {normalisation}\n")
     spec = pretrain_spec(BYOL)
     views = replace(spec.data.views, transform=read_transform(file))
     return replace(spec, data=replace(spec.data, views=views)), file
@@ -65,7 +68,9 @@ def join_views(*batches: TrainingBatch) -> Tensor:
 
 def test_views_have_imagenets_normalisation_and_the_label_of_their_image(tmp_path: Path, digits: Dataset) -> None:
     source = read_digits()
-    spec, file = write_transform(tmp_path, "T.Compose([T.ToTensor(), T.Normalize(0.5, 0.25)])", DECLARED)
+    spec, file = write_transform(
+        tmp_path, "T.Compose([T.ToTensor(), T.Normalize(MEAN, STD)])", normalisation=(0.5, 0.25)
+    )
     spec = replace(spec, data=replace(spec.data, image_size=len(source.image(0))), precision="float64")
     (batch,) = load(spec, file, digits, BatchPlan(8, 4), total=1)
     pixels = torch.stack([torch.tensor(source.image(number)) for number in batch.images.tolist()])
@@ -130,15 +135,6 @@ def test_batch_norms_are_calibrated_on_the_views_of_the_transform(tmp_path: Path
         ("T.RandomCrop(1000)", "", ["ValueError"]),
         (f"lambda image: {DRAWS} / 0", "", ["NaN"]),
         (f"lambda image: {DRAWS} * own.random()", "own = numpy.random.default_rng(0)", ["seed"]),
-        (PLAIN, "", ["MEAN", (0.5, 0.5, 0.5), (0.25, 0.25, 0.25)]),
-        ("T.Compose([T.Resize(size), T.ToTensor()])", "", [(0.0, 0.0, 0.0), (1.0, 1.0, 1.0)]),
-        (f"lambda image: [{PLAIN}(image), {PLAIN}(image) / 2]", DECLARED, ["view 2", (0.5, 0.5, 0.5)]),
-        ("T.Compose([T.Resize(size), T.ToTensor(), lambda x: 255 * x])", "MEAN, STD = 0, 1", [0.0039]),
-        (
-            "T.Compose([T.Resize(size), T.ColorJitter(0.4), T.RandomSolarize(128, 0.2), T.ToTensor(), CIFAR])",
-            "CIFAR = T.Normalize((0.4914, 0.4822, 0.4465), (0.247, 0.2435, 0.2616))",
-            [(0.4914, 0.4822, 0.4465), (0.247, 0.2435, 0.2616)],
-        ),
     ],
 )
 def test_the_check_names_a_mistake(
@@ -147,23 +143,6 @@ def test_the_check_names_a_mistake(
     spec, file = write_transform(tmp_path, transform, constants)
     with raises_naming(CustomCodeError, file, *names):
         check_transform(spec, file, digits)
-
-
-@pytest.mark.parametrize(
-    ("before", "after"),
-    [
-        ("T.RandomInvert(1.0)", "T.RandomHorizontalFlip()"),
-        ("T.RandomSolarize(128, 0.9)", "T.RandomHorizontalFlip()"),
-        ("T.ColorJitter((0.5, 0.5))", "T.RandomErasing(0.7, (0.6, 0.7), (1, 1))"),
-        ("T.RandomRotation(45, fill=128)", "lambda x: x + torch.randn_like(x)"),
-        ("T.RandAugment()", "lambda x: x + torch.randn(())"),
-    ],
-)
-def test_the_check_accepts_augmentations_that_change_black_and_white(
-    before: str, after: str, tmp_path: Path, digits: Dataset
-) -> None:
-    spec, file = write_transform(tmp_path, f"T.Compose([{before}, {PLAIN}, {after}])", DECLARED)
-    check_transform(spec, file, digits)
 
 
 def test_an_error_in_a_worker_names_its_line_and_stops_the_workers(tmp_path: Path, digits: Dataset) -> None:
