@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -195,6 +196,15 @@ def test_unusable_folders_are_refused(tmp_path: Path) -> None:
     check_tables_writable(tmp_path)
     with raises_naming(ConfigError, file):
         check_tables_writable(file)
+
+
+def test_storage_without_hard_links_is_refused_before_any_run(
+    elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(os, "link", mock.Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
+    assert main(["run", "byol", "--set", "epochs=1", "--seeds", "1", "--evaluate", "none", "--debug"]) == 2
+    assert mentions(capsys.readouterr().err, f"HARNESS_HOME={elsewhere}", "Operation not permitted")
+    assert not [path for path in elsewhere.rglob("*") if path.is_file()]
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])
