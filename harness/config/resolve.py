@@ -166,7 +166,18 @@ def build_evaluation(
     if settings.has(IMAGE_SIZE) and settings.get(IMAGE_SIZE) == ENCODER_IMAGE_SIZE:
         settings.set(IMAGE_SIZE, encoder_size, settings.where(IMAGE_SIZE))
     _inherit_style(settings, layers, encoder_style)
-    return settings.build(config_class, config_class.check)
+    config = settings.build(config_class, config_class.check)
+    _check_evaluation_name(config.evaluation, settings)
+    return config
+
+
+def _check_evaluation_name(name: str, settings: LayeredConfig) -> None:
+    """Raise ConfigError unless the name can be the first part of metric names, such as `knn.valid.top1`."""
+    if "." in name:
+        problem = f"'{name}' is the prefix of metric names, so it cannot contain a dot"
+        raise settings.error("evaluation", f"{problem}; write {name.replace('.', '_')}")
+    if name == "pretrain":
+        raise settings.error("evaluation", "'pretrain' is reserved for the metrics of pretraining; choose another name")
 
 
 def _merge(settings: LayeredConfig, *layers: Layer) -> LayeredConfig:

@@ -432,6 +432,13 @@ def test_a_value_that_affects_no_run_is_refused(text: str, extends: str, named: 
         expand(BYOL, evaluate="mine.yaml") if is_evaluation else expand("mine.yaml")
 
 
+@pytest.mark.parametrize("name", ["knn.v2", "knn.valid", "pretrain"])
+def test_an_evaluation_name_that_makes_metric_names_ambiguous_is_refused(name: str) -> None:
+    write("mine.yaml", f"evaluation: {name}", "knn_imagenet")
+    with raises_naming(ConfigError, "mine.yaml:2", "evaluation", name):
+        expand(BYOL, evaluate="mine.yaml")
+
+
 def test_a_method_and_an_evaluation_refuse_values_that_they_ignore() -> None:
     with raises_naming(ConfigError, "mine.yaml:2", "objective.temperature"):
         expand(write("mine.yaml", "objective: {temperature: 0.5}", "simclr_r50_300ep"), method="vicreg")
