@@ -21,7 +21,7 @@ from typing import Any
 import ray
 from ray import tune
 from ray.exceptions import RayError
-from ray.tune.schedulers import ASHAScheduler, FIFOScheduler
+from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
 from ray.util.placement_group import PlacementGroup, remove_placement_group
 
@@ -53,6 +53,7 @@ from harness.launch.driver import (
     make_run_context,
     write_specs,
 )
+from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
 from harness.launch.gpus import (
     ClusterGpus,
     Resources,
@@ -76,11 +77,6 @@ from harness.tracking.records import FINISHED_STATES
 RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
 SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
 NODE_POLL_INTERVAL_S = 5.0
-# ASHA compares training runs by this accuracy after ASHA_TENTHS tenths of their steps, and keeps the best third.
-# The accuracy initially drops in the runs that end up best, so comparing earlier is misleading (docs/sweeps.md).
-ASHA_METRIC = "pretrain.knn_valid"
-ASHA_TENTHS = 4
-ASHA_REDUCTION = 3
 
 
 def execute_plan(
@@ -280,6 +276,7 @@ class PlanSearcher(Searcher):
         self._is_closed = False
         self._nodes: dict[str, Node] = {}
         self._health = NodeHealth()
+        self._ranking = TrialRanking(queue.plan, queue.runs)
         self._failures = defaultdict[str, list[_Failure]](list)  # by run key
         self._nodes_polled_at = -math.inf
         self._too_wide: set[Resources] = set()  # requests that do not fit on the remaining nodes
@@ -454,10 +451,11 @@ class PlanSearcher(Searcher):
             group_id = bytes.fromhex(json.loads(self._setup.placement_file(trial_id).read_bytes())["group"])
             remove_placement_group(PlacementGroup(ray.PlacementGroupID(group_id)))
 
-    def stop_early(self, key: str) -> None:
-        """Ask a run to stop permanently."""
-        with suppress(OSError):  # at worst, the run trains for longer
-            self._setup.stop_file(key).touch()
+    def stop_poor_trials(self, rivals: str) -> None:
+        """Ask the runs that ASHA rejects in a group of trials to stop permanently."""
+        for key in self._ranking.find_poor_trials(rivals):
+            with suppress(OSError):  # at worst, the run trains for longer
+                self._setup.stop_file(key).touch()
 
 
 def _describe_trial(trial: _Trial) -> dict[str, Any]:
@@ -475,7 +473,7 @@ def _describe_trial(trial: _Trial) -> dict[str, Any]:
 
 
 class EarlyStopping(FIFOScheduler):
-    """Keeps one ASHA scheduler per group of trials (`rivals`), so that different methods are never compared.
+    """Lets ASHA compare the trials of a search whenever one of them starts or reaches the point of comparison.
 
     A trial that ASHA rejects is asked to stop itself. If Tune killed the trial, its workers would keep their GPUs.
     """
@@ -483,29 +481,14 @@ class EarlyStopping(FIFOScheduler):
     def __init__(self, searcher: PlanSearcher) -> None:
         super().__init__()
         self._searcher = searcher
-        self._ashas: dict[str, ASHAScheduler] = {}
 
     def on_trial_add(self, tune_controller: Any, trial: Any) -> None:
-        rivals = trial.config["rivals"]
-        if not rivals:
-            return
-        if rivals not in self._ashas:
-            self._ashas[rivals] = ASHAScheduler(
-                time_attr="tenths",
-                metric=ASHA_METRIC,
-                mode="max",
-                max_t=10,
-                grace_period=ASHA_TENTHS,
-                reduction_factor=ASHA_REDUCTION,
-            )
-        self._ashas[rivals].on_trial_add(tune_controller, trial)
+        if rivals := trial.config["rivals"]:  # an earlier command may have ended before a rejected run had stopped
+            self._searcher.stop_poor_trials(rivals)
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
-        asha = self._ashas.get(trial.config["rivals"])
-        # otherwise ASHA would use a resumed run's later accuracy for a comparison that the run missed
-        is_compared = result.get("tenths") == ASHA_TENTHS
-        if asha and is_compared and asha.on_trial_result(tune_controller, trial, result) == asha.STOP:
-            self._searcher.stop_early(trial.config["key"])
+        if trial.config["rivals"] and result.get("tenths") == ASHA_TENTHS:
+            self._searcher.stop_poor_trials(trial.config["rivals"])
         return str(self.CONTINUE)
 
     def choose_trial_to_run(self, tune_controller: Any) -> None:

@@ -5,10 +5,12 @@ tests/end_to_end/test_nodes.py kills whole nodes.
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import signal
 import socket
+import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -27,13 +29,14 @@ from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
+from harness.launch.early_stopping import ASHA_METRIC, ASHA_TENTHS
 from harness.launch.gpus import ClusterGpus, Resources
 from harness.launch.plan import Plan
 from harness.launch.queue import RunQueue
 from harness.launch.site import Site
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import METRICS_FILE, Record, RunsFolder, RunState
 from harness.training.distributed import gather_objects
 from tests.support.messages import mentions, raises_naming
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
@@ -63,6 +66,7 @@ class Handout:
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
         self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", smoke_test=smoke_test), folder, {})
         self.searcher = tune.PlanSearcher(self.queue, resources, self.setup, self.said.append)
+        self.scheduler = tune.EarlyStopping(self.searcher)
         self.configs: dict[str, dict[str, Any]] = {}
         self._trial_ids: dict[int, str] = {}
 
@@ -73,6 +77,7 @@ class Handout:
             self.configs[trial_id] = config
             places.append(self.keys.index(config["key"]))
             self._trial_ids[places[-1]] = trial_id
+            self.scheduler.on_trial_add(None, self.trial(places[-1]))
         return places
 
     def trial(self, place: int) -> SimpleNamespace:
@@ -88,6 +93,24 @@ class Handout:
     def end_on(self, node: str, place: int, error: str = "") -> None:
         self.report(place, "failed" if error else "done", nodes=[node], error=error)
         self.searcher.on_trial_complete(self._trial_ids[place], error=bool(error))
+
+    def measure(self, place: int, accuracy: float, time_unix_ms: int, tenths: int = ASHA_TENTHS) -> None:
+        """Log a trial's kNN accuracy in a new attempt, and report the accuracy to Tune."""
+        config = self.trial(place).config
+        record = Record(
+            key=config["key"], kind="", state="running", spec={}, commit="", environment={}, started_unix_s=0.0
+        )
+        attempt = begin_attempt(self.queue.runs, record.key, lambda _: record)
+        assert isinstance(attempt, Attempt)
+        step = math.ceil(config["updates"] * tenths / 10)
+        point = {"time_unix_ms": time_unix_ms, "step": step, "metrics": {ASHA_METRIC: accuracy}}
+        with (attempt.folder / METRICS_FILE).open("a") as log:
+            print(json.dumps(point), file=log)
+        attempt.release()
+        self.scheduler.on_trial_result(None, self.trial(place), {"tenths": tenths, ASHA_METRIC: accuracy})
+
+    def list_stopped(self) -> list[int]:
+        return [place for place, key in enumerate(self.keys) if self.setup.stop_file(key).exists()]
 
     def list_avoided(self, place: int) -> list[str]:
         return self.trial(place).config["avoided_nodes"]
@@ -355,24 +378,20 @@ def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
 
 def search(**changes: Any) -> Study:
     options = {"over": {"optimizer.base_lr": "log:0.02:2"}, "trials": 3, "stop_early": True, "name": "mine"}
-    return Study(method=["byol", "simclr"], say=lambda _: None, **(options | changes))
+    return Study(say=lambda _: None, **({"method": ["byol", "simclr"]} | options | changes))
 
 
 @pytest.mark.usefixtures("elsewhere", "nodes")
 def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped(
-    runs: RunsFolder, hold: Callable[[str], Attempt], tmp_path: Path
+    runs: RunsFolder, tmp_path: Path
 ) -> None:
     trials = Handout(search().plan().plan, [], tmp_path, runs)
-    asha = tune.EarlyStopping(trials.searcher)
     places = trials.start()[:6]
     assert [trials.trial(place).config["swept"].keys() for place in places] == [{"optimizer.base_lr"}] * 6
     for place, accuracy in zip(places, (80, 40, 70, 50, 90, 30), strict=True):  # BYOL and SimCLR in turns
-        asha.on_trial_add(None, trials.trial(place))
-        asha.on_trial_result(None, trials.trial(place), {"tenths": tune.ASHA_TENTHS, tune.ASHA_METRIC: accuracy})
-    stopped = [place for place in places if trials.setup.stop_file(trials.keys[place]).exists()]
-    assert stopped == [2, 5]
+        trials.measure(place, accuracy, time_unix_ms=place)
+    assert trials.list_stopped() == [2, 5]
 
-    hold(trials.keys[2]).release()
     end_idle_run(runs, trials.keys[2], "stopped", "", trials.trial(2).config["rivals"])  # as its worker does
     trials.end(2, "interrupted")
     assert trials.start() == []
@@ -386,6 +405,66 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
     assert not is_to_do(search(trials=5))
     assert is_to_do(search(stop_early=False))
     assert is_to_do(search(name="another"))
+
+
+@pytest.fixture
+def start_search(elsewhere: Path, nodes: object, runs: RunsFolder) -> Callable[[], Handout]:
+    """Return a function that starts or resumes a search over five BYOL trials, as a new command does."""
+
+    def start() -> Handout:
+        plan = search(method="byol", trials=5).plan().plan
+        trials = Handout(plan, [], Path(tempfile.mkdtemp(dir=elsewhere)), runs)
+        trials.start()
+        return trials
+
+    return start
+
+
+@pytest.mark.parametrize("interrupted_after", [None, 0, 2, 4])
+def test_a_resumed_search_stops_the_same_trials(
+    start_search: Callable[[], Handout], interrupted_after: int | None
+) -> None:
+    """The trials arrive in another order than they were planned in, and none has obeyed its stop file yet."""
+    trials = start_search()
+    for turn, (place, accuracy) in enumerate([(3, 60), (1, 50), (0, 80), (4, 65), (2, 75)]):
+        trials.measure(place, accuracy, time_unix_ms=turn)
+        if turn == interrupted_after:
+            trials = start_search()
+    assert trials.list_stopped() == [1, 4]  # 50 is below 60, and 65 is below the best third of 50, 60 and 80
+
+
+def test_a_trial_that_resumes_before_its_comparison_keeps_its_turn(
+    start_search: Callable[[], Handout], runs: RunsFolder
+) -> None:
+    trials = start_search()
+    trials.measure(0, 50, time_unix_ms=0)
+    trials.measure(1, 80, time_unix_ms=1)
+    runs.metric_log(trials.keys[0]).drop_after(0)
+    resumed = start_search()
+    resumed.measure(0, 50, time_unix_ms=2)
+    assert resumed.list_stopped() == []
+
+
+@pytest.mark.parametrize(("state", "is_compared"), [("done", True), ("retired", False)])
+def test_asha_counts_finished_trials_but_not_retired_ones(
+    start_search: Callable[[], Handout], runs: RunsFolder, state: RunState, is_compared: bool
+) -> None:
+    trials = start_search()
+    trials.measure(0, 80, time_unix_ms=0)
+    runs.write(replace(runs.read(trials.keys[0]), state=state))
+    resumed = start_search()
+    place = resumed.keys.index(trials.keys[1])
+    resumed.measure(place, 50, time_unix_ms=1)
+    assert resumed.list_stopped() == ([place] if is_compared else [])
+
+
+def test_asha_ignores_earlier_and_later_accuracies(start_search: Callable[[], Handout]) -> None:
+    trials = start_search()
+    for turn, (tenths, accuracy) in enumerate([(ASHA_TENTHS - 1, 90), (ASHA_TENTHS, 50), (ASHA_TENTHS + 1, 90)]):
+        trials.measure(0, accuracy, time_unix_ms=turn, tenths=tenths)
+    resumed = start_search()
+    resumed.measure(1, 60, time_unix_ms=3)
+    assert resumed.list_stopped() == []
 
 
 @pytest.mark.ray
