@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -18,16 +20,19 @@ from harness.cli import main
 from harness.config.encoders import read_description
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams
+from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
 from harness.execution.exporting import export_encoder
+from harness.execution.run import execute_run
 from harness.launch.site import read_site
 from harness.methods.catalogue import build_method
 from harness.models.resnet import ResNet
 from harness.reporting.replacements import notable_replacements
 from harness.specs.base import ENCODER_FILE as ENCODER_WEIGHTS
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.metrics import ONLINE_TOP1
 from harness.specs.style import PAPER_STYLE, ViewStyle
-from harness.tracking.records import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, run_here
@@ -157,6 +162,19 @@ def styles(monkeypatch: pytest.MonkeyPatch) -> set[ViewStyle]:
     return seen
 
 
+@pytest.mark.parametrize(("recipe", "score"), [("supervised_r50", "pretrain.top1"), ("byol_r50_300ep", ONLINE_TOP1)])
+def test_the_classifier_of_a_pretraining_run_is_tested_in_its_style(
+    recipe: str, score: str, styles: set[ViewStyle], runs: RunsFolder, place: RunContext
+) -> None:
+    short = {"schedule.epochs": 1, "data.image_size": 8}
+    (spec,) = plan_specs(
+        recipe, set=short | {f"data.{name}": value for name, value in asdict(STYLE).items()}, evaluate="none"
+    )
+    record = execute_run(write_spec(runs, spec), place)
+    assert score in record.results
+    assert styles == {STYLE}
+
+
 @pytest.mark.slow
 def test_pretraining_evaluation_and_encoder_copies_preprocess_alike(styles: set[ViewStyle]) -> None:
     run_here(
@@ -216,6 +234,19 @@ def test_a_pth_file_is_imported_with_the_preprocessing_in_the_json_file_beside_i
     options = ["--architecture", "test_vit"] if form == "timm" else []
     assert main(["import", "tv.pth", "--as", "back", *options]) == 0
     imported = read_description("back").spec
+    assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
+
+
+@pytest.mark.parametrize("encoder", ["resnet_tiny", "timm/test_resnet"])
+def test_importing_a_run_keeps_its_preprocessing(encoder: str, write: Callable[..., Record]) -> None:
+    (spec,) = plan_specs(set={"model.encoder": encoder, "data.image_size": 32}, evaluate="none")
+    runs = read_site().runs
+    key = write_spec(runs, spec)
+    save_encoder(runs.attempt_folder(key) / ENCODER_WEIGHTS, build_encoder(runs, key))
+    runs.write(write(spec, "done"))
+
+    assert main(["import", key, "--as", "copy"]) == 0
+    imported = read_description("copy").spec
     assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -21,11 +22,13 @@ from harness.reporting.table_files import write_table
 from harness.reporting.text_table import format_difference, format_our_number, legend_lines
 from harness.study.report import build_tables
 from harness.study.study import Study
+from harness.tracking.records import Record
 from tests.reporting.conftest import named_cells
 from tests.support import CHECKOUT
 from tests.support.generated_results import GeneratedResults, StateRule, always_done
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.messages import mentions
+from tests.support.sweeps import declare, finish
 from tests.support.verdicts import VERDICTS
 
 TOP1 = "linear_imagenet.top1"
@@ -145,6 +148,17 @@ def test_a_diverged_seed_is_reported_and_counts_as_chance() -> None:
 )
 def test_only_equal_conditions_are_compared(table: str, cell: str, partner: str | None) -> None:
     assert match_baseline_rows(expand_table(table, "imagenet", seeds=1)).get(cell) == partner
+
+
+@pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+def test_a_cell_is_compared_with_the_baseline_cell_that_shares_all_its_values(write: Callable[..., Record]) -> None:
+    grid = ["--grid", "lr=0.1,0.2", "--grid", "weight_decay=1e-6,1e-5", "--seeds", "1"]
+    declare(["sweep", "byol", "simclr", *grid, "--baseline", "simclr", "--test", "all", "--name", "grid"])
+    finish(write, "grid", dict.fromkeys(expand_table("grid", "laptop").cells, 50.0))
+    compared = Study("grid").results().dropna(subset="baseline")
+    pairs = dict(zip(compared.cell, compared.baseline, strict=True))
+    assert len(pairs) == 4
+    assert pairs == {cell: cell.replace("byol", "simclr") for cell in pairs}
 
 
 @pytest.mark.parametrize(
