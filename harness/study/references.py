@@ -39,7 +39,7 @@ from harness.core.files import (
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import display_path
 from harness.core.text import Say, join_words, print_notice
-from harness.launch.site import read_site
+from harness.launch.site import check_home_writable, read_site
 from harness.models.interop.hub import (
     HUB_NAME,
     fetch_model,
@@ -315,6 +315,7 @@ def _list_run_snapshots(address: str, profile: str) -> dict[int, Snapshot]:
 
 def import_reference(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
     """Import an encoder and return its name. Without `name`, its description is stored in the results directory."""
+    check_home_writable(read_site().home)
     path = with_its_folder(Path(reference))
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)

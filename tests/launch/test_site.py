@@ -11,6 +11,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+import torch
 import yaml
 from hypothesis import given
 from hypothesis import settings as examples
@@ -21,6 +22,7 @@ from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.launch.site import check_tables_writable, read_site
+from harness.models.resnet import ResNet
 from tests.support.messages import mentions, raises_naming
 
 HOME = Path("/somewhere")
@@ -198,13 +200,15 @@ def test_unusable_folders_are_refused(tmp_path: Path) -> None:
         check_tables_writable(file)
 
 
+@pytest.mark.parametrize("command", ["run byol --set epochs=1 --seeds 1 --evaluate none", "evaluate weights.pth"])
 def test_storage_without_hard_links_is_refused_before_any_run(
-    elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    command: str, elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    torch.save(ResNet("resnet_tiny").state_dict(), "weights.pth")
     monkeypatch.setattr(os, "link", mock.Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
-    assert main(["run", "byol", "--set", "epochs=1", "--seeds", "1", "--evaluate", "none", "--debug"]) == 2
+    assert main([*command.split(), "--debug"]) == 2
     assert mentions(capsys.readouterr().err, f"HARNESS_HOME={elsewhere}", "Operation not permitted")
-    assert not [path for path in elsewhere.rglob("*") if path.is_file()]
+    assert os.listdir(elsewhere) == ["weights.pth"]
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])
