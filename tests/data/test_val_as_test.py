@@ -76,6 +76,32 @@ def test_pretraining_without_labels_uses_only_train(form: str, name: str) -> Non
     assert tells(said, len(HELD_OUT), name)
 
 
+@pytest.mark.parametrize("parent", ["", "images/"])
+@pytest.mark.parametrize("name", ["val", "test"])
+def test_pretraining_holds_out_val_and_test_whatever_else_is_beside_train(parent: str, name: str) -> None:
+    parts = {f"{parent}train": TRAINING[::2], f"{parent}unlabeled": TRAINING[1::2], f"{parent}{name}": HELD_OUT}
+    said: list[str] = []
+    source, _ = read_custom_images(write_images("folder", parts), said.append, no_labels=True)
+    assert read_names(source, "train", "valid") == set(TRAINING)
+    assert tells(said, len(HELD_OUT), name)
+
+
+def test_a_class_named_test_is_not_held_out() -> None:
+    images = write_images("folder", {"exam": TRAINING, "test": HELD_OUT})
+    source, _ = read_custom_images(images, silent, no_labels=True)
+    assert read_names(source, "train", "valid") == set(FILES)
+
+
+@pytest.mark.slow
+def test_classes_named_like_splits_are_not_old_splits() -> None:
+    folders = dict(zip(CLASSES, ("train", "valid", "invalid"), strict=True))
+    for name, content in FILES.items():
+        flower, file = name.split("/")
+        write_file(Path("tickets", folders[flower], file), content)
+    prepare_custom_dataset("tickets", Path("data"), silent, Path("tickets"), ImageChoices())
+    assert not has_old_splits(open_dataset("tickets", Path("data")))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["folder", "parquet"])
 @pytest.mark.parametrize(

@@ -172,7 +172,7 @@ def _list_without_labels(names: list[str], splits: list[str], image: Callable[[i
     held_out = _find_held_out(splits)
     if held_out:
         example = names[min(held_out)]
-        say(f"left out: {len(held_out)} validation or test images, such as {example}; pretraining uses only train")
+        say(f"left out: {len(held_out)} validation or test images, such as {example}")
     kept = [number for number in range(len(names)) if number not in held_out]
     return _ImageListing(
         [names[number] for number in kept],
@@ -191,11 +191,17 @@ def _find_held_out(splits: Sequence[str]) -> set[int]:
 
 
 def _splits_of_paths(names: Sequence[str]) -> list[str]:
-    """Return the split of each image in a folder; `train` for all, unless every subfolder is named like a split."""
-    folders = [name.partition("/")[0] if "/" in name else "train" for name in names]
-    if not set(folders) <= SPLIT_BY_FOLDER_NAME.keys():
-        return ["train"] * len(names)
-    return [SPLIT_BY_FOLDER_NAME[folder] for folder in folders]
+    """Return the split of each image: `train`, unless the image is in a folder such as val/ or test/ beside train/."""
+    folders = [name.rpartition("/")[0] or "train" for name in names]  # images outside any subfolder count as train/
+    ancestors = {folder: (Path(folder), *Path(folder).parents) for folder in set(folders)}
+    existing = set().union(*ancestors.values())
+    splits = dict.fromkeys(ancestors, "train")
+    for folder, paths in ancestors.items():
+        for path in paths:
+            split = SPLIT_BY_FOLDER_NAME.get(path.name, "train")
+            if split != "train" and path.with_name("train") in existing:
+                splits[folder] = split
+    return [splits[folder] for folder in folders]
 
 
 def _list_folder(root: Path, say: Say, no_labels: bool) -> _ImageListing:
@@ -348,7 +354,7 @@ def has_old_splits(dataset: Dataset) -> bool:
     if not dataset.classes:
         return bool(_find_held_out(given))
     validated = {given[number] for number in dataset.image_numbers("valid")}
-    return "valid" in validated and "test" not in given
+    return validated == {"valid"} and "test" not in given
 
 
 def _fill_missing_splits(listing: _ImageListing, digests: Sequence[str], say: Say) -> list[str]:
