@@ -148,7 +148,7 @@ class ActiveRun:
             cost |= observer.mean_durations
         ended = record.with_end(record.state, time.time(), cost=cost, notes=tuple(observer.notes))
         if self.attempt is not None:
-            ended = replace(ended, caveats=tuple(self._find_caveats(ended)))
+            ended = replace(ended, caveats=tuple(self._find_caveats(ended)), leaks=tuple(self._find_leaks(ended)))
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
             _delete_unchosen_networks(self.runs, ended)
@@ -162,8 +162,10 @@ class ActiveRun:
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
         if record.state == "diverged" and self.spec.is_pretraining:
             yield f"in a pretraining run, {record.error}"
-        encoder = find_encoder_key(self.spec)
-        if record.state == "done" and not self.spec.is_candidate and encoder:
+
+    def _find_leaks(self, record: Record) -> Iterator[str]:
+        if record.state == "done" and self.spec.is_scored and not self.spec.is_candidate:
+            encoder = find_encoder_key(self.spec) or record.key  # a pretraining run scores its own classifier
             yield from caveats.describe_seen_images(self.dataset, encoder, self.runs, Path(self.context.data))
 
 

@@ -24,7 +24,19 @@ from harness.specs.metrics import is_test_metric
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.results import Results, list_scores
 
-RECORD_FACTS = ("caveats", "selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")
+RECORD_FACTS = (
+    "caveats",
+    "leaks",
+    "selection",
+    "commit",
+    "code",
+    "inputs",
+    "output",
+    "environment",
+    "cost",
+    "error",
+    "notes",
+)
 
 
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:

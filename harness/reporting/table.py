@@ -485,7 +485,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
             if isinstance(results, ResultsFile):
                 commits |= {code.commit: results.versions.get(code.commit, "") for code in record.code_versions}
             if record.key in (replicate.encoder_key, replicate.evaluation_key):
-                caveats[replicate.cell] += record.caveats
+                caveats[replicate.cell] += record.caveats + record.leaks
             if record.key == replicate.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
                 edge_choices[replicate.cell].append(str(record.selection.get("chosen")))
             if record.state == "done":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 
@@ -10,12 +11,13 @@ from harness.config.labels import title_dataset
 from harness.config.profile import Profile
 from harness.config.site_settings import data_folder
 from harness.core.errors import DataError
-from harness.core.text import Say, pluralize, print_notice
+from harness.core.text import Say, join_words, pluralize, print_notice
 from harness.data.storage.dataset_names import command_to_prepare, list_commands_to_prepare
 from harness.launch.plan import NeededRun, Plan
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
 from harness.specs.datasets import MANIFEST, SYNTHETIC_SUFFIX, dataset_facts, is_public, is_synthetic, list_datasets
+from harness.tracking.results import Results
 
 _PREPARE_AGAIN = "pass the folder or parquet files to --data, or prepare them under a new name"
 
@@ -124,6 +126,19 @@ def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> Non
     for name, why in absent.items():
         if name not in together:
             print_notice(f"{why}; runs that need it are left out")
+
+
+def warn_of_leaks(expansions: Iterable[ExpandedTable], results: Results) -> None:
+    """Name the cells whose test images were in their encoder's pretraining data, or could not be compared with it."""
+    for expansion in expansions:
+        cells_by_leak = defaultdict[str, list[str]](list)
+        for replicate in expansion.replicates:
+            for record in results.finished((replicate.encoder_key, replicate.evaluation_key)):
+                for leak in record.leaks:
+                    cells_by_leak[leak].append(replicate.cell)
+        for leak, cells in cells_by_leak.items():
+            names = join_words(dict.fromkeys(cells))
+            print_notice(f"{expansion.name} ({names}): {leak}, so the test scores may be too high")
 
 
 def warn_of_old_splits(expansions: Iterable[ExpandedTable]) -> None:

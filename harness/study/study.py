@@ -57,6 +57,7 @@ from harness.study.datasets import (
     find_absent_datasets,
     inspect_datasets,
     refuse_old_splits,
+    warn_of_leaks,
     warn_of_missing_datasets,
     warn_of_old_splits,
 )
@@ -363,6 +364,7 @@ class Study:
         its 95 % interval from `difference_low` to `difference_high`.
         """
         results = self._read_reported()
+        warn_of_leaks(self.selection.expansions, results)
         expansions = [resolve_best_baseline(one, results) for one in self.selection.expansions]
         with self._use_datasets():
             return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
@@ -400,6 +402,7 @@ class Study:
         else:
             runs, results = self._read_home(findings)
             variant = self.profile
+        warn_of_leaks(selection.expansions, results)
         prepared = inspect_datasets(selection.tables, self.profile, self.site, runs)
         origin = source.origin if source else ""
         tables = build_tables(selection, results, prepared, origin)

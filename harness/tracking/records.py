@@ -103,6 +103,7 @@ class Record:
         cost: what the run has cost, such as seconds and steps.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
         caveats: notes to show under every table that uses this run, such as the assumptions made by an import.
+        leaks: how many of the run's test images were in the pretraining data. Commands print these lines as warnings.
         deaths_in_a_row: how many earlier attempts in a row ended because their process died without a new checkpoint.
         rivals: for a stopped run, the name of the group of trials in which it was stopped early.
         is_retired_alone: whether the run was retired explicitly, rather than because one of its inputs was retired.
@@ -129,6 +130,7 @@ class Record:
     error: str | None = None
     notes: tuple[str, ...] = ()
     caveats: tuple[str, ...] = ()
+    leaks: tuple[str, ...] = ()
     deaths_in_a_row: int = 0
     rivals: str = ""
     is_retired_alone: bool = False

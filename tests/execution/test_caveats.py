@@ -9,6 +9,7 @@ import pytest
 import torch
 from timm.models.vision_transformer import VisionTransformer
 
+import harness
 from harness.cli import main
 from harness.data.raw_files.synthetic import write_file
 from harness.launch.site import read_site
@@ -89,6 +90,70 @@ def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch)
     assert find_notes("low") == []
     (note,) = find_notes("high")
     assert mentions(note, "BYOL", "float16", 100)
+
+
+def list_leak_warnings(capsys: pytest.CaptureFixture[str]) -> list[str]:
+    """Return the warnings since the last call that count the test images of the garden."""
+    tested = sum(by_hash(name) == "test" for name in FILES)
+    return [line for line in capsys.readouterr().err.splitlines() if mentions(line, tested, "test", "garden")]
+
+
+def pretrain_on_test_images() -> None:
+    execute(f"run byol --data garden --evaluate none {SHORT} --snapshot-every 1 --name mine")
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["evaluate mine"],
+        ["evaluate mine@1"],
+        [f"run byol --set weights=mine {SHORT}"],
+        [f"run byol --set weights=mine@1 {SHORT}"],
+        ["import mine --as copied", "evaluate copied"],
+    ],
+    ids=" + ".join,
+)
+def test_a_later_evaluation_warns_of_test_images_in_pretraining(
+    commands: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    pretrain_on_test_images()
+    *imports, evaluation = commands
+    for command in imports:
+        execute(command)
+    assert not list_leak_warnings(capsys)
+    execute(f"{evaluation} --data garden --name later")
+    (warning,) = list_leak_warnings(capsys)
+    assert mentions(warning, "later")
+
+
+def test_a_supervised_run_warns_of_test_images_that_its_initial_weights_have_seen(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    pretrain_on_test_images()
+    execute("prepare labelled --imagefolder garden")
+    capsys.readouterr()
+    execute(f"run supervised_r50 --set weights=mine {SHORT} --data labelled --evaluate none --name later")
+    (warning,) = list_leak_warnings(capsys)
+    assert mentions(warning, "later", "labelled")
+
+
+def test_whatever_shows_the_score_repeats_the_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    pretrain_on_test_images()
+    execute(f"run byol --data garden {SHORT} --name clean")
+    assert not list_leak_warnings(capsys)
+    execute("evaluate mine clean --data garden --name later")
+    (warning,) = list_leak_warnings(capsys)
+    assert mentions(warning, "mine")
+    assert not mentions(warning, "clean")
+
+    execute("export results --out results.json.gz")
+    sources = ("results.json.gz", read_site().tracking_uri)
+    for command in ("run later", "report later", *(f"report later --from {source}" for source in sources)):
+        execute(command)
+        assert list_leak_warnings(capsys) == [warning], command
+    for source in (None, *sources):
+        harness.results("later", source=source)
+        assert list_leak_warnings(capsys) == [warning], source
 
 
 def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
