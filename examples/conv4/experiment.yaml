@@ -7,7 +7,6 @@ recipe: recipe.yaml
 methods: [simclr_variant.py]
 evaluate: probe.yaml
 values: recipe
-test: all   # the probe trains on the validation images too
 labels: {simclr_variant: SimCLR}
 published: {simclr_variant: 60.43}
 source: the mean of three runs of Patacchiola and Storkey (2020), as quoted in issue 2 of their repository

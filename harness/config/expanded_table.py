@@ -85,7 +85,9 @@ class CellReplicate:
     def validation_metric(self) -> str:
         """Return the main metric on the validation split, or an empty string if there is none."""
         config = self.evaluation_config
-        return validation_name(self.test_metric) if config and config.has_validation else ""
+        if config is None or not config.has_validation or self.evaluation.data.trains_on_validation:
+            return ""
+        return validation_name(self.test_metric)
 
     @property
     def at_paper_scale(self) -> bool:

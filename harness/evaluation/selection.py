@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from harness.core.errors import CustomCodeError
+from harness.core.errors import ConfigError, CustomCodeError
 from harness.evaluation.seal import Seal, Selection
 from harness.specs.base import EvaluationConfig, EvaluationData
 from harness.specs.choice import CandidateSpec, ChoiceSpec
@@ -105,6 +105,8 @@ def choose_by_main_score(
 ) -> EvaluationResult:
     """Choose the model with the best main score on the validation split, record the choice, and test it.
 
+    A model that was trained on the validation split gets no validation score, so it must be the only one.
+
     Args:
         config: The evaluation, which declares its metrics and its main score.
         data: The names of the splits.
@@ -114,7 +116,12 @@ def choose_by_main_score(
         ranks: The processes that work on the evaluation; the first of them records the choice.
 
     """
-    scores = tuple(metrics[config.main_score] for metrics in score(data.select, list(tried.values())))
+    scores: tuple[float | None, ...] = (None,)
+    if not data.trains_on_validation:
+        scores = tuple(metrics[config.main_score] for metrics in score(data.select, list(tried.values())))
+    elif len(tried) > 1:
+        problem = f"{config.evaluation} trains on {data.train}, so no validation images are left to choose a model"
+        raise ConfigError(problem, "set evaluate.data.train=train")
     selection = Selection(f"{config.evaluation}.{data.select}.{config.main_score}", tuple(tried), scores)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])

@@ -2,16 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from harness.config.cells import BEST_CELL, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import lower_heading, title_row, title_settings
+from harness.core.errors import ConfigError
 from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
 from harness.tracking.results import Results
+
+
+def require_validation_scores(expansion: ExpandedTable, cells: Collection[str], choice: str, remedy: str) -> None:
+    """Raise ConfigError if one of these cells has no validation score; `choice` is what the scores should select."""
+    for replicate in expansion.replicates:
+        config = replicate.evaluation_config
+        if config is None or replicate.cell not in cells or replicate.validation_metric:
+            continue
+        problem = f"{expansion.name}: {replicate.test_metric} has no validation score to choose {choice}"
+        if config.has_validation:
+            problem += f", because it trains on {replicate.evaluation.data.train}"
+            remedy = f"add --set evaluate.data.train=train, or {remedy}"
+        raise ConfigError(problem, remedy)
+
+
+def list_rivals(expansion: ExpandedTable) -> dict[str, list[str]]:
+    """Return the cells that compete in each swept row (keyed by row id) and overall (`best`)."""
+    rivals = {expansion.declared[cells[0]].row: cells for cells in expansion.group_cells_by_row()}
+    rivals[BEST_CELL] = [
+        cell for cell in expansion.cells if not (is_before_training(cell) or expansion.declared[cell].repeats)
+    ]
+    return rivals
 
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
@@ -24,12 +47,8 @@ def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[
 
     Ties go to the first cell.
     """
-    rivals = {expansion.declared[cells[0]].row: cells for cells in expansion.group_cells_by_row()}
-    rivals[BEST_CELL] = [
-        cell for cell in expansion.cells if not (is_before_training(cell) or expansion.declared[cell].repeats)
-    ]
     winners = {}
-    for name, cells in rivals.items():
+    for name, cells in list_rivals(expansion).items():
         if cells and scores.keys() >= set(cells):
             winners[name] = max(cells, key=scores.__getitem__)
     return winners

@@ -408,7 +408,7 @@ class EvaluationData:
 
     Attributes:
         dataset: the name of the dataset.
-        train: the training split.
+        train: the training split. With `train+valid`, the evaluation has no validation score.
         select: the validation split, used to select hyperparameters.
         test: the test split, used to score the selected model.
 
@@ -422,6 +422,11 @@ class EvaluationData:
     split_id: str
     store: str
     is_toy: bool = renamed("stand_in")
+
+    @property
+    def trains_on_validation(self) -> bool:
+        """Return whether the validation images are among the training images, so that they can select nothing."""
+        return self.select in self.train.split("+")
 
     @property
     def style(self) -> ViewStyle:

@@ -51,7 +51,7 @@ from harness.models.interop.hub import (
 from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256, metadata_file
 from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.requested import limit_seeds
-from harness.reporting.winners import find_winners, read_scores
+from harness.reporting.winners import find_winners, list_rivals, read_scores, require_validation_scores
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
@@ -122,6 +122,7 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
 
 def find_best_cell(expansion: ExpandedTable, among: str, results: Results) -> str:
     """Return the cell with the best validation score in the row `among`, or in all rows if `among` is `best`."""
+    require_validation_scores(expansion, list_rivals(expansion).get(among, ()), "the best cell", "name a cell")
     winners = find_winners(expansion, read_scores(expansion, results))
     if among not in winners:
         problem = f"{expansion.name}:{among} is not known until all its cells have a score on the validation split"

@@ -17,12 +17,14 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.public_commands import read_table, run_here, write_jpeg_digits
 from tests.support.sweeps import declare, finish
 
 pytestmark = pytest.mark.usefixtures("project")
 TOP1 = "linear_imagenet.top1"
 VALID_TOP1 = "linear_imagenet.valid.top1"
+RAFT_TOP1 = "linear_raft.top1"
 TAUS = ["--grid", "objective.tau_base=0.9,0.99"]
 RATES = ["--grid", "optimizer.base_lr=0.2,0.4"]
 
@@ -94,6 +96,44 @@ def test_only_the_best_cell_shows_the_test_score_of_its_pretraining(write: Calla
             write(replicate.evaluation, "done", results={TOP1: score}, selection=choice | {"scores": [score]})
     shown = harness.results("mine").query("metric == @metric")
     assert list(shown["cell"]) == ["tau_base0.99"]
+
+
+@pytest.mark.parametrize(
+    ("options", "remedy"),
+    [
+        ("--set evaluate.train=train+valid", "evaluate.learning_rates"),
+        ("--set evaluate.train=train+valid --set evaluate.learning_rates=0.1 --grid lr=0.2,0.4", "--test all"),
+        ("--evaluate linear_raft --grid evaluate.learning_rates=0.1,0.2", "--test all"),
+        ("--evaluate linear_raft --grid evaluate.train=train,train+valid", "--test all"),
+        ("--evaluate linear_raft --over lr=log:0.1:1 --stop-early --test all", "evaluate.data.train=train"),
+        ("--evaluate linear_raft --grid lr=0.2,0.4 --test all --baseline best", "evaluate.data.train=train"),
+        ("--evaluate linear_raft --grid lr=0.2,0.4 --test all --cell best", "evaluate.data.train=train"),
+    ],
+)
+def test_a_probe_that_trains_on_the_validation_split_selects_nothing(
+    options: str, remedy: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["run", "byol", *options.split(), "--debug"]) == 2
+    (error,) = capsys.readouterr().err.splitlines()
+    assert mentions(error, "train+valid", remedy)
+    assert not list(Path("home").glob("runs/*"))
+
+
+@pytest.mark.slow
+def test_a_probe_that_trains_on_the_validation_split_has_only_test_scores(capsys: pytest.CaptureFixture[str]) -> None:
+    sweep = ["byol", *RATES, "--set", "epochs=1", "--set", "data.image_size=8"]
+    run_here(*sweep, "--evaluate", "linear_raft", "--test", "all", "--name", "all")
+    cells = {"byol-base_lr0.2", "byol-base_lr0.4", "untrained"}
+    assert {(cell, metric) for cell, metric, _ in list_numbers("all")} == {(cell, RAFT_TOP1) for cell in cells}
+    assert not harness.results("all")["metric"].str.contains(".valid.", regex=False).any()
+    capsys.readouterr()
+    assert main(["export", "all:best"]) == 2
+    assert mentions(capsys.readouterr().err, "train+valid")
+
+    run_here(*sweep, "--evaluate", "knn_imagenet", "--evaluate", "linear_raft", "--name", "both")
+    trained = harness.results("both").dropna(subset=["value", "optimizer.base_lr"]).set_index("optimizer.base_lr")
+    best = trained.query("metric == 'knn_imagenet.valid.top1'")["value"].idxmax()
+    assert list(trained.query("metric == @RAFT_TOP1").index) == [best]
 
 
 def test_a_search_tries_the_same_values_for_each_method() -> None:

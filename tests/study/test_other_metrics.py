@@ -99,6 +99,22 @@ def test_an_evaluation_that_lacks_its_validation_score_names_the_remedy(tmp_path
         selection.score_only_candidate(config, dict, Seal(tmp_path), Ranks.split(1))
 
 
+def test_no_evaluation_chooses_a_model_on_images_that_it_trained_on(tmp_path: Path) -> None:
+    declare(["sweep", RECIPE, "--evaluate", "linear_raft", "--name", "a"])
+    replicate = expand_table("a", "laptop").replicates[0]
+    config, data = replicate.evaluation_config, replicate.evaluation.data
+    assert config is not None
+    with raises_naming(ConfigError, "train+valid", "evaluate.data.train"):
+        selection.choose_by_main_score(
+            config,
+            data,
+            {"a": 1.0, "b": 2.0},
+            lambda _, tried: [{"top1": one, "top5": one} for one in tried],
+            Seal(tmp_path),
+            Ranks.split(1),
+        )
+
+
 @pytest.mark.parametrize(("metric", "shown"), [(ERROR, 0.4), (NMI, 0.8)])
 def test_a_sweep_shows_the_test_score_of_its_best_cell_although_another_diverged(
     metric: Metric, shown: float, use_metric: UseMetric, outcomes: Outcomes

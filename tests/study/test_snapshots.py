@@ -184,6 +184,7 @@ def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..
 def test_snapshots_are_not_chosen_by_an_evaluation_without_a_validation_score(capsys: Capture) -> None:
     assert mentions(refuse(capsys, "plan", "4b", "--encoder", "mine@all"), "--test all")
     assert main(["plan", "4b", "--encoder", "mine@2"]) == 0
+    assert mentions(refuse(capsys, "evaluate", "mine@all", "--evaluate", "linear_raft"), "train+valid", "--test all")
 
 
 @pytest.mark.slow

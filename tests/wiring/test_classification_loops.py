@@ -40,12 +40,14 @@ from tests.wiring.small_runs import FLOWERS, SECOND_VIEW, SmallRuns, assert_same
 
 # The probes of the paper, of its Table 7, of SimSiam and of RAFT; the best learning rate is never the first.
 PROBES: dict[str, dict[str, Any]] = {
-    "crop and flip": {"optimizer": "sgd", "learning_rates": [0.02, 9.0, 0.7]},
-    "all augmentations": {"optimizer": "sgd", "learning_rates": [0.02, 9.0, 0.7], "view": SECOND_VIEW},
+    "crop and flip": {"optimizer": "sgd", "learning_rates": [0.02, 4.0, 0.7]},
+    "all augmentations": {"optimizer": "sgd", "learning_rates": [0.02, 4.0, 0.7], "view": SECOND_VIEW},
     "lars": {"optimizer": "lars", "learning_rates": [5000.0, 4.0]},
     "adam": {"optimizer": "adam", "learning_rates": [0.0002, 0.06]},
-    "scored on whole images": {"optimizer": "sgd", "learning_rates": [0.02, 9.0, 0.7], "crop": "largest"},
-    "cached centres": {"optimizer": "sgd", "learning_rates": [0.02, 9.0, 0.7], "augment": False},
+    "scored on whole images": {"optimizer": "sgd", "learning_rates": [0.02, 4.0, 0.7], "crop": "largest"},
+    "cached centres": {"optimizer": "sgd", "learning_rates": [0.02, 4.0, 0.7], "augment": False},
+    "all labels": {"optimizer": "adam", "learning_rates": [0.06], "train": "train+valid"},
+    "all labels, cached": {"optimizer": "sgd", "learning_rates": [0.7], "train": "train+valid", "augment": False},
     "cached whole images": {"optimizer": "adam", "learning_rates": [0.0002, 0.06], "augment": False, "crop": "largest"},
 }
 
@@ -71,8 +73,8 @@ def pretrained(pretrained_once: tuple[str, ResNet]) -> tuple[str, ResNet]:
     return copy.deepcopy(pretrained_once)
 
 
-def describe_probe(subject: str, view: Any = None, **settings: Any) -> dict[str, Any]:
-    data = describe_data(FLOWERS, train="train+valid", image_size=26, crop_scale=[0.55, 0.95], flip_prob=0.4, view=view)
+def describe_probe(subject: str, view: Any = None, train: str = "train", **settings: Any) -> dict[str, Any]:
+    data = describe_data(FLOWERS, train=train, image_size=26, crop_scale=[0.55, 0.95], flip_prob=0.4, view=view)
     return {
         "kind": "linear",
         "evaluation": "linear_places365",
@@ -161,8 +163,11 @@ def test_a_linear_probe_equals_a_plain_loop(
 
     # the run computes in float32, and logs the lowest loss of its heads
     assert small.read_curve(record, "linear.loss") == pytest.approx(np.min(curves, axis=0), rel=1e-5)
-    assert record.selection["scores"] == pytest.approx(scores)
-    assert np.argmax(scores) > 0
+    if spec.data.train == "train":
+        assert record.selection["scores"] == pytest.approx(scores)
+        assert np.argmax(scores) > 0
+    else:
+        assert record.validation_score == {}
     assert record.results["linear_places365.top1"] == pytest.approx(measure_accuracy(logits, test))
     assert record.results["linear_places365.top5"] == pytest.approx(measure_accuracy(logits, test, guesses=5))
 

@@ -24,7 +24,8 @@ def load_frozen_encoder(run: Run, spec: LinearSpec) -> Encoder:
 def build_probe(run: Run, spec: LinearSpec, encoder: Encoder) -> LinearProbe:
     data = spec.data
     if spec.augment:
-        meter = run.expect_scoring(data.select, data.test)
+        scored = [data.test] if data.trains_on_validation else [data.select, data.test]
+        meter = run.expect_scoring(*scored)
         return LinearProbe(spec, encoder, run.dataset, run.ranks, meter)
     cache = run.open_features(data.image_size, spec.crop, spec.precision)
     cache.expect([*data.train.split("+"), data.select, data.test])

@@ -164,6 +164,10 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "class")
+        if self.data.trains_on_validation and len(self.learning_rates) > 1:
+            problem = f"{self.data.train} leaves no validation images to choose the probe's learning rate"
+            remedy = "use train, or give evaluate.learning_rates a single value"
+            raise StructureError("data.train", f"{problem}; {remedy}", "learning_rates")
         if not self.augment and self.precision == "float64":
             raise StructureError("precision", "cached features have at most 32 bits; use float32", "augment")
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from harness.config.cells import UNTRAINED_CELL, DeclaredCell, is_before_training
+from harness.config.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.encoders import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
@@ -45,7 +45,7 @@ from harness.reporting.layouts.table_layout import (
     cells_by_group,
     read_table_layout,
 )
-from harness.reporting.winners import describe_edges, find_winners
+from harness.reporting.winners import describe_edges, find_winners, list_rivals, require_validation_scores
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import ONLINE_TOP1, is_test_metric
 from harness.specs.pretraining import PretrainSpec
@@ -86,7 +86,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
     experiment = expansion.experiment
     if experiment.matrix and not _find_matrix_axis(expansion):
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
-    _check_snapshots_can_compete(expansion)
+    _check_rivals_can_compete(expansion)
     layout = adapt_papers_layout(expansion) or _derive_layout(add_paper_names(expansion))
     _check_names(experiment, "labels", experiment.labels, _list_labelled_names(layout, expansion))
     _check_names(experiment, "published", experiment.published, {cell.row for cell in expansion.declared.values()})
@@ -210,12 +210,16 @@ def _describe_varied_probes(expansion: ExpandedTable) -> Iterator[str]:
         yield f"The encoder before training uses only the default {_join_titles(expansion.experiment, varied)}."
 
 
-def _check_snapshots_can_compete(expansion: ExpandedTable) -> None:
-    snapshots = set().union(*expansion.snapshot_groups)
-    for replicate in expansion.replicates:
-        if replicate.cell in snapshots and not replicate.validation_metric and expansion.experiment.test != "all":
-            problem = f"{replicate.test_metric} has no validation score, which is needed to choose a snapshot"
-            raise expansion.experiment.error("encoders", f"{problem}; name a single snapshot, or add --test all")
+def _check_rivals_can_compete(expansion: ExpandedTable) -> None:
+    """Raise ConfigError if the experiment would choose among cells that have no validation score."""
+    experiment = expansion.experiment
+    rivals = set().union(*expansion.group_rivals())
+    if _shows_trials(experiment):
+        require_validation_scores(expansion, rivals, "the best trial", "use another evaluation")
+    elif experiment.test != "all":
+        require_validation_scores(expansion, rivals, "the best row", "show every test result with --test all")
+    if experiment.baseline == BEST_CELL:
+        require_validation_scores(expansion, list_rivals(expansion)[BEST_CELL], "the baseline", "name a cell")
 
 
 def _describe_snapshots(expansion: ExpandedTable) -> Iterator[str]:
@@ -436,9 +440,6 @@ def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple
         return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
 
     validated = replicate.validation_metric
-    if not validated and experiment.varied and experiment.test != "all":
-        problem = f"{tested} has no validation score, which is needed to choose the best cell"
-        raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
     compares_evaluations = len(experiment.evaluations) > 1 and not expansion.has_rivals

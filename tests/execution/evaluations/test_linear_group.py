@@ -558,7 +558,7 @@ def execute_on_rank(_rank: int, place: RunContext, key: str) -> None:
 def test_a_probe_on_cached_features_learns_the_same_on_two_ranks(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
-    cached = replace(plain, augment=False, data=replace(plain.data, train="train+valid"))
+    cached = replace(plain, augment=False, learning_rates=(1.0,), data=replace(plain.data, train="train+valid"))
     key = put(runs, cached)
     run_on_two_ranks(execute_on_rank, place, key)
     assert runs.read(key).results == alone(cached).results
