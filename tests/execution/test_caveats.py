@@ -110,16 +110,18 @@ def pretrain_on_test_images() -> None:
         [f"run byol --set weights=mine {SHORT}"],
         [f"run byol --set weights=mine@1 {SHORT}"],
         ["import mine --as copied", "evaluate copied"],
+        ["import mine --as copied", "clean --retire {key} --reason test --yes", "evaluate copied"],
     ],
-    ids=" + ".join,
+    ids=["run", "snapshot", "weights", "weights of a snapshot", "copy", "copy of a retired run"],
 )
 def test_a_later_evaluation_warns_of_test_images_in_pretraining(
     commands: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     pretrain_on_test_images()
-    *imports, evaluation = commands
-    for command in imports:
-        execute(command)
+    *earlier, evaluation = commands
+    (key,) = set(harness.results("mine")["encoder_key"])
+    for command in earlier:
+        execute(command.format(key=key))
     assert not list_leak_warnings(capsys)
     execute(f"{evaluation} --data garden --name later")
     (warning,) = list_leak_warnings(capsys)
