@@ -31,6 +31,7 @@ from harness.config.names import (
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.files import create_json_once, make_folder, write_user_file
+from harness.core.paths import prepare_imported_folder
 from harness.core.text import escape_controls
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX, ImportedEncoderSpec
 from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NAMES
@@ -106,7 +107,7 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
     if name is None:
         path = unnamed_encoders_folder() / f"{_name_version(source['word'], spec, image_size)}.yaml"
     else:
-        path = folder_for_kind("imported") / f"{name}.yaml"
+        path = prepare_imported_folder() / f"{name}.yaml"
     settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
     if os.path.exists(source["word"]):  # the absolute path lets us detect changes from any working directory
         source = {**source, "path": os.path.abspath(source["word"])}

@@ -222,6 +222,7 @@ def _open_replacement(path: Path) -> Iterator[BinaryIO]:
     make_folder(path.parent)
     temporary = temporary_path(path)
     try:
+        temporary.unlink(missing_ok=True)  # a download could have put a symbolic link here
         with temporary.open("wb") as file:
             yield file
         temporary.replace(path)

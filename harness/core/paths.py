@@ -18,7 +18,7 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
@@ -29,6 +29,9 @@ from harness.core.files import write_durably
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
 HOME_NAME = ".harness"
+RECIPES_FOLDER = Path("experiments", "recipes")
+IMPORTED_FOLDER = Path("experiments", "imported")
+LINK_REMEDY = "remove the link, or run the command in another folder"
 STAMP_FILE = ".trusted"  # an empty file in the results directory
 PROOF_FILE = ".trusted-proof"  # beside it; it states the inode and the ctime of the stamp
 SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
@@ -69,8 +72,47 @@ def use_definitions(folder: Path) -> Iterator[None]:
 
 
 def output_root() -> Path:
-    """Return the folder below which results are written: the checkout, or the working directory if it is in none."""
-    return _current_checkout() or Path.cwd().resolve()
+    """Return the folder below which results are written: the checkout, or the working directory if it is in none.
+
+    Raises ConfigError if the folder names imported encoders and may be somebody else's, as encoders can contain code.
+    """
+    if checkout := _current_checkout():
+        return checkout
+    root = Path.cwd().resolve()
+    _refuse_broken_links(root)
+    if os.path.isdir(root / IMPORTED_FOLDER):
+        _require_trusted_experiments(root, root / IMPORTED_FOLDER)
+    return root
+
+
+def output_folder(relative: Path) -> Path:
+    """Return a folder below `output_root` in which files may be written and deleted.
+
+    Outside a checkout, the working directory may be a download, so a symbolic link to or in the folder is refused.
+    """
+    root = output_root()
+    folder = root / relative
+    if not _is_checkout(root):
+        refuse_links(root / parent for parent in relative.parents)
+        refuse_links([folder])
+        refuse_links(folder.rglob("*"))
+    return folder
+
+
+def refuse_links(paths: Iterable[Path]) -> None:
+    """Raise ConfigError if one of these output paths is a symbolic link."""
+    for path in paths:
+        if os.path.islink(path):
+            problem = f"{display_path(path)} is a symbolic link, so writing there could overwrite files elsewhere"
+            raise ConfigError(problem, LINK_REMEDY)
+
+
+def prepare_imported_folder() -> Path:
+    """Return experiments/imported for writing. Trust is recorded first, or the next command would refuse the folder."""
+    root = output_root()
+    if not _is_checkout(root):
+        _require_trust(root, root / HOME_NAME, "HARNESS_ROOT")
+    return output_folder(IMPORTED_FOLDER)
 
 
 def default_home() -> Path:
@@ -127,10 +169,7 @@ def _current_checkout() -> Path | None:
     """Return the checkout in use, if any; raise ConfigError if it may be somebody else's, as tables can name code."""
     root = _find_checkout()
     if root is not None and not _is_own_checkout(root):
-        if not is_owned(root / "experiments"):  # in /tmp, anybody could put it next to trusted results
-            problem = f"{root / 'experiments'} can run code and belongs to another user"
-            raise ConfigError(problem, "set HARNESS_ROOT to a checkout that you trust")
-        _require_trust(root, root, "HARNESS_ROOT")
+        _require_trusted_experiments(root, root)
     return root
 
 
@@ -150,7 +189,7 @@ def _find_checkout() -> Path | None:
 
 
 def _is_checkout(folder: Path) -> bool:
-    return (folder / "experiments" / "recipes").is_dir()
+    return (folder / RECIPES_FOLDER).is_dir()
 
 
 # Trust
@@ -184,11 +223,27 @@ def is_owned(path: Path) -> bool:
     return path.stat().st_uid in (os.geteuid(), 0)
 
 
+def _refuse_broken_links(root: Path) -> None:
+    """Raise ConfigError if a link could lead to experiments later, once `root` has been trusted as an unused folder."""
+    for path in (root / "experiments", root / RECIPES_FOLDER, root / IMPORTED_FOLDER):
+        if os.path.islink(path) and not os.path.exists(path):
+            raise ConfigError(f"{display_path(path)} is a broken symbolic link", LINK_REMEDY)
+
+
+def _require_trusted_experiments(root: Path, used: Path) -> None:
+    """Raise ConfigError unless `root` is trusted and its experiments/ folder belongs to this user."""
+    if not is_owned(root / "experiments"):  # in /tmp, anybody could put it next to trusted results
+        problem = f"{root / 'experiments'} can run code and belongs to another user"
+        raise ConfigError(problem, "set HARNESS_ROOT to a checkout that you trust")
+    _require_trust(root, used, "HARNESS_ROOT")
+
+
 def _require_trust(root: Path, used: Path, variable: str) -> None:
-    """Raise ConfigError unless `root` is trusted or still unused; `used` is its checkout or results directory."""
+    """Raise ConfigError unless `root` is trusted or still unused; `used` is the folder that the error names."""
+    has_experiments = _is_checkout(root) or os.path.isdir(root / IMPORTED_FOLDER)
     choose = f"set {variable} to the folder that you want"
     try:
-        is_new = not _is_checkout(root) and _has_unused_home(root)  # asked first: another command may be filling it
+        is_new = not has_experiments and _has_unused_home(root)  # asked first: another command may be filling it
         if _is_trusted(root):
             return
     except OSError as error:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
-from harness.core.paths import output_root, project_root
+from harness.core.paths import output_root, project_root, refuse_links
 from harness.core.text import print_line
 from harness.launch.machines import read_machines
 from harness.launch.site import Site
@@ -82,6 +82,8 @@ def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Jo
     named = dict(overrides)
     further = _parse_options(named.pop("sbatch", ""), "--sbatch")
     options = choose_options(of_site, further | named, uses_gpus)
+    if "output" not in options:  # SLURM appends to its log, even through a link that a download has brought
+        refuse_links(Path().glob("slurm-*.out"))
 
     environment = dict(os.environ)
     environment["PATH"] = sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"]

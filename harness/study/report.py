@@ -12,7 +12,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
-from harness.core.paths import output_root
+from harness.core.paths import output_folder, output_root
 from harness.launch.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
@@ -68,7 +68,7 @@ class Report:
 
 
 def report_folder(name: str) -> Path:
-    return output_root() / "tables" / "built" / name
+    return output_folder(Path("tables", "built", name))
 
 
 def find_folders(selection: Selection, variant: str) -> dict[str, Path]:

@@ -14,12 +14,13 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
+from harness.config.names import experiment_file_names
 from harness.config.site_settings import SITE_VARIABLES, home_folder
 from harness.core import paths
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import write_file
 from harness.study.references import resolve_encoder
-from tests.support import copy_declarations
+from tests.support import GOLDEN_FOLDER, copy_declarations
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
 from tests.support.messages import mentions, raises_naming
 from tests.support.yaml_files import edit_yaml
@@ -80,6 +81,39 @@ def test_a_checkout_whose_table_names_code_is_refused_until_trusted(
     assert paths.project_root() == folder
 
 
+@pytest.mark.parametrize("home", ["", "../home"])
+def test_a_folder_with_only_imported_encoders_is_refused_until_trusted(
+    home: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (folder / "experiments" / "imported").mkdir(parents=True)
+    monkeypatch.setenv("HARNESS_HOME", home)
+    for command in ("report 5b", "evaluate theirs --debug"):
+        assert main(command.split()) == 2
+        assert mentions(capsys.readouterr().err, folder / "experiments" / "imported", "harness config trust")
+    assert not (folder / ".harness").exists()
+    assert main(["config", "trust"]) == 0
+    assert paths.output_root() == folder
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("home", ["", "../home"])
+def test_the_users_own_imports_need_no_trust_but_their_copy_does(
+    home: str, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", home)
+    assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", "mine"]) == 0
+    assert experiment_file_names("imported") == ["mine"]
+    monkeypatch.chdir(shutil.copytree(folder, folder.with_name("copy")))
+    with raises_naming(ConfigError, "harness config trust"):
+        experiment_file_names("imported")
+
+
+def test_an_import_does_not_make_a_downloaded_results_directory_trusted(folder: Path) -> None:
+    (folder / ".harness" / "runs").mkdir(parents=True)
+    with raises_naming(ConfigError, folder / ".harness", "harness config trust"):
+        paths.prepare_imported_folder()
+
+
 @pytest.mark.parametrize("command", ["run mine", "status", "clean --yes", "mlflow sync"])
 def test_a_results_directory_of_an_earlier_version_is_left_alone(
     command: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -130,6 +164,17 @@ def test_a_link_to_a_trusted_results_directory_proves_nothing(folder: Path, monk
     monkeypatch.chdir("inner")
     with raises_naming(ConfigError, "harness config trust"):
         paths.project_root()
+
+
+@pytest.mark.parametrize("link", ["experiments", "experiments/recipes", "experiments/imported"])
+def test_a_link_that_would_lead_to_experiments_later_is_refused(link: str, folder: Path) -> None:
+    """Check a link that is broken only until the first command has created, and trusted, the results directory."""
+    (folder / "hidden" / "recipes").mkdir(parents=True)
+    (folder / link).parent.mkdir(exist_ok=True)
+    (folder / link).symlink_to(folder / ".harness" / ".." / "hidden")
+    with raises_naming(ConfigError, link):
+        home_folder()
+    assert not (folder / ".harness").exists()
 
 
 @pytest.mark.parametrize("way", ["imported", "installed", "named"])
