@@ -33,7 +33,7 @@ def render_csv(table: Table) -> str:
     for column in numbers:
         fields = [_split_number(table, entry.number, column.side) if entry.number else {} for entry in column.entries]
         columns += _spread_fields(column, fields)
-    return _join_rows(zip(*columns, strict=True))
+    return join_rows(zip(*columns, strict=True))
 
 
 def _spread_fields(column: Column, rows: Sequence[Fields]) -> list[list[object]]:
@@ -90,7 +90,7 @@ def render_details(table: Table) -> str:
         row += [number.values.get(seed) for seed in seeds]
         row += [values.get(number.cell) for values in settings.values()]
         rows.append(row)
-    return _join_rows(rows)
+    return join_rows(rows)
 
 
 def _list_details(table: Table, number: CellNumber) -> Fields:
@@ -129,7 +129,8 @@ def _list_details(table: Table, number: CellNumber) -> Fields:
     return fields
 
 
-def _join_rows(rows: Iterable[Sequence[object]]) -> str:
+def join_rows(rows: Iterable[Sequence[object]]) -> str:
+    """Return rows as the text of a CSV file that is safe to open in a spreadsheet. None gives an empty field."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     for row in rows:

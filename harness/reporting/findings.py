@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -15,6 +13,7 @@ from harness.config.profile import read_profile
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.files import write_atomically
 from harness.core.paths import definitions_root
+from harness.reporting.csv_files import join_rows
 from harness.reporting.latex import escape_latex
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.markdown import escape_markdown
@@ -218,9 +217,7 @@ def format_judgement(judgement: Judgement) -> tuple[str, ...]:
 
 
 def render_findings_csv(judgements: Sequence[Judgement]) -> str:
-    out = io.StringIO()
-    writer = csv.DictWriter(out, CSV_COLUMNS, lineterminator="\n")
-    writer.writeheader()
+    rows: list[Sequence[object]] = [CSV_COLUMNS]
     for judgement in judgements:
         finding = judgement.finding
         row: dict[str, object] = {
@@ -235,10 +232,9 @@ def render_findings_csv(judgements: Sequence[Judgement]) -> str:
         }
         if difference := judgement.difference:
             low, high = difference.interval or (None, None)
-            numbers = {"published": difference.paper, "ours": difference.ours, "low": low, "high": high}
-            row |= {column: f"{number:.9g}" for column, number in numbers.items() if number is not None}
-        writer.writerow(row)
-    return out.getvalue()
+            row |= {"published": difference.paper, "ours": difference.ours, "low": low, "high": high}
+        rows.append([row.get(column) for column in CSV_COLUMNS])
+    return join_rows(rows)
 
 
 def render_findings_markdown(judgements: Sequence[Judgement], profile: str) -> str:

@@ -15,6 +15,7 @@ from matplotlib.lines import Line2D
 from harness.config.expanded_table import ExpandedTable
 from harness.core.text import join_words, pluralize
 from harness.reporting.colours import GREY
+from harness.reporting.csv_files import join_rows
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
@@ -41,6 +42,7 @@ def draw_paper_figure(
     add_legend(picture, _list_legend_entries(plot.styles, drawn))
     is_expected = (points["of"] == "ours") & (points["status"] != "quoted")  # the status explains a missing point
     points = points[is_expected | points["y"].notna()]
+    rows = points.astype(object).where(points.notna(), None).to_numpy()
     return Drawing(
         figure=figure.figure,
         name=f"figure{figure.figure}",
@@ -48,7 +50,7 @@ def draw_paper_figure(
         caption=_write_caption(figure, plot, drawn[drawn["of"] == "ours"]),
         notes=(*_list_notes(points[points["of"] == "ours"], tables), *figure.notes),
         source=figure.source if "paper" in set(drawn["of"]) else "",
-        csv=points.to_csv(index=False, float_format="%.12g", lineterminator="\n"),
+        csv=join_rows([list(points.columns), *rows]),
     )
 
 

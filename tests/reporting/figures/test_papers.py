@@ -15,10 +15,12 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+from matplotlib.figure import Figure
 
 from harness.reporting.figures.drawing import Drawing, render_drawing, write_drawing
 from harness.reporting.figures.paper_figure import draw_paper_figure
 from harness.reporting.figures.papers import FIGURES, PARAMETERS, TOP1
+from harness.reporting.figures.plotter import Plotter
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.report import build_tables
 from harness.study.selection import Selection
@@ -221,3 +223,14 @@ def test_floats_fit_a_paper_in_one_column_and_in_two(tmp_path: Path, figures: Co
         assert len(re.findall("Requested size", paper.log)) == len(figures)
         assert not paper.overfull
         assert "Reference `fig" not in paper.log
+
+
+@pytest.mark.slow
+def test_a_label_cannot_be_a_formula_in_the_csv_file() -> None:
+    def plot_formula(picture: Figure, plot: Plotter) -> None:
+        plot.points(picture.subplots(), "=1+1", "5b", TOP1, {-1.0: "byol"})
+
+    selection = select("collapse")
+    figure = replace(selection.figures[0], draw=plot_formula)
+    points = read_points(draw(replace(selection, figures=(figure,))))
+    assert set(zip(points["series"], points["x"], strict=True)) == {("'=1+1", -1.0)}
