@@ -8,8 +8,9 @@ import platform
 import socket
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, chdir, contextmanager
+from contextlib import ExitStack, chdir, contextmanager, suppress
 from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 
 import ray
@@ -82,8 +83,17 @@ def _private_ray_folder() -> TemporaryDirectory[str]:
         raise ConfigError(f"Ray cannot create its temporary directory ({error})", remedy) from None
 
 
+def _create_token_file() -> None:
+    """Create an empty file that only this user can read, to which Ray writes its token; Ray's own would be public."""
+    folder = Path(os.path.expanduser("~/.ray"))
+    with suppress(OSError):  # the file exists, or Ray cannot create it either
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "auth_token").touch(mode=0o600, exist_ok=False)
+
+
 def _start_local_ray(folder: str) -> None:
     """Start Ray in `folder`, and retry if a busy machine exceeds Ray's start-up timeout of 30 s."""
+    _create_token_file()
     allows_clusters = ray_constants.ENABLE_RAY_CLUSTER  # False on macOS
     for _ in range(START_ATTEMPTS):
         # Ray has no public way to listen on 127.0.0.1 alone, except for a variable that it reads when it is imported.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +19,7 @@ from harness.core.files import write_json
 from harness.launch.cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
+from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
 
@@ -39,12 +41,9 @@ class CheckedTorchConfig(ray.train.torch.TorchConfig):
 
 
 class _CheckedTorchBackend(Backend):
-    """Checks the workers before torch's backend uses their GPUs, because its errors identify neither rank nor node."""
+    """Checks the workers before they form a process group, because torch's errors identify neither rank nor node."""
 
     share_cuda_visible_devices = True  # required by NCCL
-
-    def __init__(self) -> None:
-        self._torch: Backend = ray.train.torch.TorchConfig().backend_cls()
 
     def on_start(self, worker_group: Any, backend_config: Any) -> None:
         group = worker_group.execute_single(0, _find_own_group)
@@ -54,10 +53,11 @@ class _CheckedTorchBackend(Backend):
         for node, problem in zip(nodes, problems, strict=True):
             if problem:
                 raise NodeError(problem, [node])
-        self._torch.on_start(worker_group, backend_config)
+        store_socket = worker_group.execute_single(0, open_store_socket)
+        worker_group.execute(_join_workers, store_socket, backend_config.backend, backend_config.timeout_s)
 
     def on_shutdown(self, worker_group: Any, backend_config: Any) -> None:
-        self._torch.on_shutdown(worker_group, backend_config)
+        ray.train.torch.TorchConfig().backend_cls().on_shutdown(worker_group, backend_config)
 
 
 def _find_own_group() -> str:
@@ -70,6 +70,19 @@ def _find_problem(check: Callable[[str], None]) -> str | None:
     except ConfigError as error:
         return str(error)
     return None
+
+
+def _join_workers(store_socket: StoreSocket, backend: str, timeout_s: float) -> None:
+    context = ray.train.get_context()
+    rank = context.get_world_rank()
+    world = context.get_world_size()
+    # custom code may read these variables, which torchrun also sets
+    os.environ["RANK"] = str(rank)
+    os.environ["WORLD_SIZE"] = str(world)
+    os.environ["LOCAL_RANK"] = str(context.get_local_rank())
+    os.environ["LOCAL_WORLD_SIZE"] = str(context.get_local_world_size())
+    os.environ.setdefault("TORCH_NCCL_ASYNC_ERROR_HANDLING", "1")  # abort NCCL and end the process after a timeout
+    join_process_group(store_socket, backend, rank, world, timeout_s)
 
 
 def train_with_workers(

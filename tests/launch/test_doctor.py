@@ -94,7 +94,7 @@ def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
     prepare_dataset("places365-synthetic", tmp_path, lambda _: None)
     plan = planned(expand_table("13", "laptop"))
     plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine(machine, "here")))
-    worker = Worker("node1", "10.0.0.1", gpu=0, threads=8, actor=None)
+    worker = Worker("node1", gpu=0, threads=8, actor=None)
     speed = LoaderSpeed(cold=300, warm=400, gpu_name="NVIDIA H100 80GB HBM3")
     monkeypatch.setattr("harness.launch.doctor.loader.ask_workers", lambda *_: ({worker: speed}, []))
     (finding,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import socket
 import tempfile
 import time
 from collections.abc import Collection, Sequence
@@ -16,8 +15,9 @@ import torch.distributed as dist
 
 from harness.core.devices import wait_for_gpu
 from harness.core.text import pluralize
-from harness.launch.doctor.findings import Finding
+from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
+from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
 
 TENSOR_BYTES = 1 << 26  # large enough to be bandwidth-bound; the gradients of a ResNet-50 have 94 MB
 REPEATS = 5
@@ -46,13 +46,12 @@ def check_network(workers: Sequence[Worker]) -> list[Finding]:
         return []
     first = members[0]
     remedy = GLOO_REMEDY if first.gpu is None else NCCL_REMEDY
-    ports, failures = ask_workers({first: _find_free_port}, "network", remedy)
+    sockets, failures = ask_workers({first: open_store_socket}, "network", remedy)
     if failures:
         return failures
-    address = f"tcp://{first.address}:{ports[first]}"
     calls = {}
     for rank, worker in enumerate(members):
-        calls[worker] = partial(_time_all_reduce, address, rank, len(members), worker.gpu)
+        calls[worker] = partial(_time_all_reduce, sockets[first], rank, len(members), worker.gpu)
     speeds, failures = ask_workers(calls, "network", remedy)
     if failures:
         return merge_nodes(failures)
@@ -74,23 +73,18 @@ def judge_network(speeds: Collection[NetworkSpeed], nodes: int, on_gpus: bool) -
     return Finding("ok", "network", where, found)
 
 
-def _find_free_port() -> int:
-    with socket.create_server(("", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
-def _time_all_reduce(address: str, rank: int, world: int, gpu: int | None) -> NetworkSpeed:
+def _time_all_reduce(store_socket: StoreSocket, rank: int, world: int, gpu: int | None) -> NetworkSpeed:
     if gpu is None:
-        return NetworkSpeed(_measure_gb_s("gloo", "cpu", address, rank, world), "gloo")
+        return NetworkSpeed(_measure_gb_s("gloo", "cpu", store_socket, rank, world), "gloo")
     with tempfile.NamedTemporaryFile("r", errors="replace") as log:  # NCCL names its transport only in its log
         os.environ.update(NCCL_DEBUG="INFO", NCCL_DEBUG_SUBSYS="INIT,NET", NCCL_DEBUG_FILE=log.name)
-        gb_s = _measure_gb_s("nccl", f"cuda:{gpu}", address, rank, world)
+        gb_s = _measure_gb_s("nccl", f"cuda:{gpu}", store_socket, rank, world)
         network = re.search(r"Using network (.+)", log.read())
     return NetworkSpeed(gb_s, network[1].strip() if network else "an unknown transport")
 
 
-def _measure_gb_s(backend: str, device: str, address: str, rank: int, world: int) -> float:
-    dist.init_process_group(backend, address, world_size=world, rank=rank)
+def _measure_gb_s(backend: str, device: str, store_socket: StoreSocket, rank: int, world: int) -> float:
+    join_process_group(store_socket, backend, rank, world, 2 * WORKER_LIMIT_S)  # `ask_workers` names a rank that hangs
     values = torch.zeros(TENSOR_BYTES // 4, device=device)
     dist.all_reduce(values)  # warm-up, which opens the connections
     wait_for_gpu()

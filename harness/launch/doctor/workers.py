@@ -33,7 +33,6 @@ class Worker:
     """
 
     host: str
-    address: str
     gpu: int | None
     threads: int
     actor: Any
@@ -54,7 +53,7 @@ def start_workers(threads: int | None) -> list[Worker]:
         host = node["NodeManagerHostname"]
         for gpu in gpus:
             actor = process.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote()
-            workers.append(Worker(host, node["NodeManagerAddress"], gpu, threads or cores, actor))
+            workers.append(Worker(host, gpu, threads or cores, actor))
     return workers
 
 
