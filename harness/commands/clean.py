@@ -9,7 +9,6 @@ from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
-from harness.commands.status import name_indexed_runs
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, print_line, print_notice
 from harness.launch.site import Site, read_site
@@ -28,7 +27,7 @@ from harness.tracking.cleanup import (
 )
 from harness.tracking.records import Record
 from harness.tracking.results import TrackingError
-from harness.tracking.run_index import list_keys, read_all_indexes
+from harness.tracking.run_index import list_keys, name_indexed_runs, read_all_indexes
 from harness.tracking.sqlite_file import find_sqlite_file
 
 KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table
@@ -153,7 +152,7 @@ def _spare_pretrainings(names: Sequence[str], profile: str, site: Site) -> set[s
 
 
 def _print_pretrainings(records: Sequence[Record], site: Site) -> None:
-    names = name_indexed_runs(site)
+    names = name_indexed_runs(site.home)
     table = text_table(["key", "cell", "dataset", "state"], ["epochs", "seed", "device hours", "MB"])
     for record in records:
         spec = record.spec

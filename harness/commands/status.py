@@ -15,7 +15,7 @@ from harness.execution.progress_file import read_progress
 from harness.launch.progress import RunSnapshot, count_runs, run_title
 from harness.launch.site import Site, read_site
 from harness.tracking.attempts import attempt_seems_over
-from harness.tracking.run_index import read_all_indexes
+from harness.tracking.run_index import name_indexed_runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -61,7 +61,7 @@ def print_running(site: Site) -> None:
     if not running:
         print_line("nothing is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
         return
-    names = name_indexed_runs(site)
+    names = name_indexed_runs(site.home)
     table = text_table(["running", "cell and seed", "profile", "key"], ["done", "loss"])
     for key, record in site.runs.read_all(running, print_notice).items():
         address, profile = names.get(key, ("", ""))
@@ -71,13 +71,3 @@ def print_running(site: Site) -> None:
             loss = "" if progress.loss is None else f"{progress.loss:.4g}"
         table.add_row(*map(escape_controls, (record.kind, address, profile)), key, done, loss)
     print_table(table)
-
-
-def name_indexed_runs(site: Site) -> dict[str, tuple[str, str]]:
-    """Return an address such as `table5b:byol:0` and a profile for each run, by its key."""
-    names: dict[str, tuple[str, str]] = {}
-    for (profile, experiment), index in read_all_indexes(site.home).items():
-        for cell_and_seed, keys in index.items():
-            for key in keys:
-                names.setdefault(key, (f"{experiment}:{cell_and_seed}", profile))
-    return names

@@ -12,7 +12,7 @@ import json
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import yaml
@@ -46,20 +46,29 @@ CALIBRATE_NORMS = "model.calibrate_norms"
 
 @dataclass(frozen=True)
 class EncoderDescription:
-    """An imported encoder.
+    """An imported encoder, or a reference to the seeds of one of our cells.
 
     Attributes:
         image_size: the input size that the encoder expects, in pixels.
         source: where the encoder came from: `file`, `origin`, `sha256`, `word` (the reference as the user gave it) and
-            the absolute `path`. For an encoder trained here, `file` is the run key; a snapshot also has `epoch`.
+            the absolute `path`. For an encoder trained here, `file` is the run key; a snapshot also has `epoch`,
+            and a reference has the `profile` with which `word` names its runs.
         title: the name shown in tables.
+        runs: for a reference, the key of each seed's pretraining run; `spec` refers to the first.
 
     """
 
     spec: ImportedEncoderSpec
     image_size: int
     source: Mapping[str, str]
-    title: str
+    title: str = ""
+    runs: Mapping[int, str] = field(default_factory=dict)
+
+    @property
+    def digest(self) -> str:
+        """Return a short hash that is equal for descriptions of the same weights and image size."""
+        words = [run_key(self.spec), str(self.image_size), *self.runs.values()]
+        return hashlib.sha256(" ".join(words).encode()).hexdigest()[:8]
 
 
 def read_description(name: str, where: str | None = None) -> EncoderDescription:
@@ -69,13 +78,16 @@ def read_description(name: str, where: str | None = None) -> EncoderDescription:
     size = settings.pop("pretraining_size", None)
     source = settings.pop("source", {})
     exported_title = settings.pop("title", None)
+    runs = settings.pop("runs", {})
+    if not (isinstance(runs, dict) and all(type(seed) is int and type(key) is str for seed, key in runs.items())):
+        raise document.error("runs", "must map seeds to run keys")
     if not isinstance(size, int):
         raise document.error("pretraining_size", f"must be a number of pixels, not {size!r}")
     if not isinstance(source, dict):
         raise document.error("source", "must be a mapping, such as {file: resnet50.pth}")
     spec = document_to_dataclass(ImportedEncoderSpec, replace(document, data=settings))
     title = source.get("word", name) if document.path.parent == unnamed_encoders_folder() else name
-    return EncoderDescription(spec, size, source, escape_controls(exported_title or title).replace("\n", " "))
+    return EncoderDescription(spec, size, source, escape_controls(exported_title or title).replace("\n", " "), runs)
 
 
 def find_image_size(spec: ImportedEncoderSpec) -> int | None:
@@ -85,82 +97,86 @@ def find_image_size(spec: ImportedEncoderSpec) -> int | None:
     return sizes.pop() if len(sizes) == 1 else None
 
 
+def list_finished_seeds(encoders: Iterable[str]) -> list[int]:
+    """Return the seeds of the runs to which any of these encoders refers."""
+    return sorted({seed for name in encoders for seed in read_description(name).runs})
+
+
 def check_name(name: str) -> None:
     """Raise ConfigError if a name is not valid in file names and cell ids."""
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
 
 
-def check_name_is_free(name: str, spec: ImportedEncoderSpec, image_size: int) -> None:
+def check_name_is_free(name: str, described: EncoderDescription) -> None:
     """Raise ConfigError if a name is invalid or belongs to another encoder."""
     check_name(name)
     path = folder_for_kind("imported") / f"{name}.yaml"
-    if path.exists() and read_description(name).spec != spec:
+    if path.exists() and read_description(name).spec != described.spec:
         raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
     claim = _claim_path(name)
-    if claim.exists() and json.loads(claim.read_bytes()) != _hash_content(spec, image_size):
+    if claim.exists() and json.loads(claim.read_bytes()) != described.digest:
         raise ConfigError(f"--as {name}: already names another encoder in HARNESS_HOME", "choose another name")
 
 
-def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: int, source: Mapping[str, str]) -> Path:
+def write_description(name: str | None, described: EncoderDescription) -> Path:
     """Write an encoder's description under `name`, which defaults to the file or model name."""
+    spec = described.spec
+    source = described.source
     if name is None:
-        path = unnamed_encoders_folder() / f"{_name_version(source['word'], spec, image_size)}.yaml"
+        path = unnamed_encoders_folder() / f"{_name_version(described)}.yaml"
     else:
         path = prepare_imported_folder() / f"{name}.yaml"
     settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
     if os.path.exists(source["word"]):  # the absolute path lets us detect changes from any working directory
         source = {**source, "path": os.path.abspath(source["word"])}
-    described = settings | {"pretraining_size": image_size, "source": dict(source)}
+    content = settings | {"pretraining_size": described.image_size, "source": dict(source)}
     heading = (
         f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
     )
-    if not path.exists() or read_yaml(path).data != described:
-        text = f"{heading}\n{yaml.safe_dump(described, sort_keys=False)}"
+    if described.runs:
+        heading = "# A reference to pretraining runs, which hold the weights."
+        content["runs"] = dict(described.runs)
+    if not path.exists() or read_yaml(path).data != content:
+        text = f"{heading}\n{yaml.safe_dump(content, sort_keys=False)}"
         write_user_file(path, text.encode(), "use a writable working directory and HARNESS_HOME")
     return path
 
 
-def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
+def _name_version(described: EncoderDescription) -> str:
     """Return the name from the first import of a file or model, with a hash if the encoder has changed since."""
+    reference = described.source["word"]
     origin = os.path.abspath(reference) if os.path.exists(reference) else reference
     name_file = unnamed_encoders_folder() / "origins" / hashlib.sha256(os.fsencode(origin)).hexdigest()[:32]
     first = name_file.read_text(encoding="utf-8") if name_file.is_file() else ""
     if first not in experiment_file_names("imported"):
-        first = _claim_name(reference, spec, image_size)
+        first = _claim_name(reference, described.digest)
         write_user_file(name_file, first.encode(), "set HARNESS_HOME to a writable folder")
         return first
-    described = read_description(first)
-    if (described.spec, described.image_size) == (spec, image_size):
+    if read_description(first).digest == described.digest:
         return first
-    return f"{first}@{_hash_content(spec, image_size)}"
+    return f"{first}@{described.digest}"
 
 
-def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
+def _claim_name(reference: str, digest: str) -> str:
     """Reserve the last part of a reference as the encoder's name, and append a hash if that name is taken."""
     stem = FILE_ENDINGS.sub("", Path(reference).name)
     stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", stem).strip("_.+-")[:40] or "encoder"
-    content = _hash_content(spec, image_size)
     is_free = stem != UNTRAINED_CELL
     if (folder_for_kind("imported") / f"{stem}.yaml").exists():
-        named = read_description(stem)
-        is_free = is_free and (named.spec, named.image_size) == (spec, image_size)
+        is_free = is_free and read_description(stem).digest == digest
     if is_free:
         claim = _claim_path(stem)
         make_folder(claim.parent)
         # several commands may import a `last.ckpt` at the same time
-        if create_json_once(claim, content) or json.loads(claim.read_bytes()) == content:
+        if create_json_once(claim, digest) or json.loads(claim.read_bytes()) == digest:
             return stem
-    return f"{stem}-{content}"
+    return f"{stem}-{digest}"
 
 
 def _claim_path(name: str) -> Path:
     """Return the file in the results directory that records which encoder owns a name."""
     return unnamed_encoders_folder() / "names" / f"{name}.json"
-
-
-def _hash_content(spec: ImportedEncoderSpec, image_size: int) -> str:
-    return hashlib.sha256(f"{run_key(spec)} {image_size}".encode()).hexdigest()[:8]
 
 
 def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:

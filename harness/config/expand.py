@@ -5,7 +5,7 @@ Deviations from the paper are found afterwards, by comparing each spec with the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -40,8 +40,8 @@ from harness.config.setting_names import EVALUATION_PREFIX
 from harness.config.unapplied_settings import SettingFilter, refuse_unapplied_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec
-from harness.specs.encoders import UntrainedEncoderSpec
+from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, replace_settings
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec, find_subject_key
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 from harness.specs.style import ViewStyle
@@ -181,7 +181,8 @@ def _expand_cell(
 ) -> Iterator[CellReplicate]:
     """Yield the runs of a cell for each seed.
 
-    An imported encoder has no seed, so the seeds apply to its evaluations.
+    An imported encoder has no seed, so the seeds apply to its evaluations. If these have no seed either, the cell has
+    one run, which counts as one seed.
     """
     encoder = builder.build_encoder(cell)
     built = CellEvaluation()
@@ -193,21 +194,23 @@ def _expand_cell(
         remedy = "use this encoder for linear evaluation, nearest neighbours, transfer or fine-tuning"
         name = cell.imported or encoder.spec.architecture[0]
         raise ConfigError(f"cell '{cell.name}': {problem}, which the encoder '{name}' lacks", remedy)
-    seeds_vary_evaluation = experiment.seeds_of == "evaluation"
-    if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
+    if experiment.seeds_of == "evaluation" and not hasattr(evaluation, "seed"):
         problem = f"evaluation '{cell.evaluation_name}' has no seed, but the table's seeds_of requires one"
         remedy = "leave out seeds_of, or name another evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
-    for seed in seeds[: cell.seeds]:
-        seeded = encoder.spec.with_seed(0 if seeds_vary_evaluation else seed)
-        key = run_key(seeded)
+    earlier_keys = set()
+    for seed, seeded, evaluation_seed in _assign_seeds(encoder, seeds[: cell.seeds], experiment):
+        key = find_subject_key(seeded)
         final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
         if evaluation is None:
             final_run = _training_as_evaluation(seeded, cell)
         else:
-            evaluation_seed = seed if seeds_vary_evaluation or seeded.is_imported else 0
             final_run, candidates = evaluation.runs_for(key, evaluation_seed)
+        evaluation_key = run_key(final_run)
+        if evaluation_key in earlier_keys:
+            return
+        earlier_keys.add(evaluation_key)
         yield CellReplicate(
             table=experiment.id,
             cell=cell.name,
@@ -215,7 +218,7 @@ def _expand_cell(
             encoder=seeded,
             encoder_key=key,
             evaluation=final_run,
-            evaluation_key=run_key(final_run),
+            evaluation_key=evaluation_key,
             evaluation_config=evaluation,
             replaced=(*encoder.replaced, *built.replaced),
             candidates=candidates,
@@ -224,6 +227,26 @@ def _expand_cell(
             converted=(*encoder.converted, *built.converted),
             custom_probe=built.custom_probe,
         )
+
+
+def _assign_seeds(
+    encoder: CellEncoder, seeds: Sequence[int], experiment: Experiment
+) -> list[tuple[int, EncoderSpec, int]]:
+    """Return each seed of a cell with its encoder, and with the seed of its evaluation.
+
+    A cell that refers to our runs has only the seeds that these runs have. If the experiment's seeds are different, as
+    for a run with seed 5 in a table of the papers, the runs are used in order.
+    """
+    spec = encoder.spec
+    if experiment.seeds_of == "evaluation" or (isinstance(spec, ImportedEncoderSpec) and not encoder.runs):
+        return [(seed, spec.with_seed(0), seed) for seed in seeds]
+    if not encoder.runs:
+        return [(seed, spec.with_seed(seed), 0) for seed in seeds]
+    references = {seed: replace_settings(spec, run=key) for seed, key in encoder.runs.items()}
+    shared = [seed for seed in seeds if seed in references]
+    if seeds[0] in shared or (shared and not experiment.table):  # a profile may keep only a table's first seed
+        return [(seed, references[seed], 0) for seed in shared]
+    return [(seed, reference, seed) for seed, reference in zip(seeds, references.values(), strict=False)]
 
 
 def _training_as_evaluation(encoder: EncoderSpec, cell: DeclaredCell) -> RunSpec:
@@ -255,6 +278,7 @@ class CellEncoder(NamedTuple):
     pretraining_size: int | None = None
     replaced: Differences = ()
     converted: Differences = ()
+    runs: Mapping[int, str] | None = None  # as in `EncoderDescription`
 
 
 class CellEvaluation(NamedTuple):
@@ -292,7 +316,7 @@ class SpecBuilder:
             recipe = self.reader.read_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
             paper_size = resolve_pretraining(recipe, PAPER_SCALE).data.image_size
             sizes = ImageSizes(paper_size, described.image_size, is_imported=True)
-            return CellEncoder(described.spec, sizes, described.spec.style, described.image_size)
+            return CellEncoder(described.spec, sizes, described.spec.style, described.image_size, runs=described.runs)
 
         layers = self.reader.read_pretraining(cell)
         paper = self._resolve_as_stated(resolve_pretraining, layers)

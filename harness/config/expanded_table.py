@@ -16,7 +16,7 @@ from harness.config.setting_names import EVALUATION_PREFIX
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import describe_copy_difference
-from harness.specs.encoders import UntrainedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec, find_reference
 from harness.specs.method_file import MethodFile
 from harness.specs.metrics import validation_name
 from harness.specs.pretraining import PretrainSpec
@@ -99,6 +99,11 @@ class CellReplicate:
     def pretraining(self) -> PretrainSpec | None:
         """Return the encoder's pretraining spec, or None if the encoder is untrained or imported."""
         return self.encoder if isinstance(self.encoder, PretrainSpec) else None
+
+    @property
+    def reference(self) -> ImportedEncoderSpec | None:
+        """Return the reference to another run whose weights the cell evaluates or continues to train, if any."""
+        return find_reference(self.encoder)
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -383,7 +388,7 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         name = cell
         if cell in expansion.custom_cells:
             name = expansion.custom_cells[cell].label
-        elif replicate.encoder.is_imported:
+        elif expansion.declared[cell].imported:
             name = expansion.row_names.get(cell, cell)
         trained = replicate.pretraining_size
         evaluated = _evaluated_size(replicate)

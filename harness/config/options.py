@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
+from harness.config.encoders import list_finished_seeds
 from harness.config.experiment import (
     CUSTOM_DATA_EVALUATION,
     DEFAULT_EVALUATION,
@@ -145,6 +146,9 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
             target = replace(target, methods=target.trained_methods)
     experiment = target.extend(changes, origins)
     experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
+    only_evaluates = not (experiment.table or experiment.cells or experiment.trained_methods or experiment.search)
+    if only_evaluates and "encoders" in changes and first_seed is None:
+        experiment = replace(experiment, seeds=tuple(list_finished_seeds(experiment.encoders)) or experiment.seeds)
     if search := experiment.search:
         parse_search_space(search.over)
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))

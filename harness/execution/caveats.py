@@ -7,14 +7,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from harness.core.errors import DataError
+from harness.core.files import shared_path_exists
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.run_dataset import check_opened_dataset
 from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import describe_copy_difference, find_copy
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.run_key import run_key
-from harness.tracking.records import Record, RunsFolder, read_spec
+from harness.tracking.records import SPEC_FILE, Record, RunsFolder, read_spec
 
 
 def describe_copy(spec: RunSpec) -> Iterator[str]:
@@ -31,7 +32,7 @@ def describe_first_weights(spec: RunSpec, runs: RunsFolder) -> Iterator[str]:
     """Yield the caveats of the encoder that initialises a pretraining run."""
     if not isinstance(spec, PretrainSpec) or not spec.model.weights:
         return
-    first = runs.read(run_key(spec.model.weights))
+    first = runs.read(spec.model.weights.weights_key)
     if first is not None:
         for caveat in first.caveats:
             yield f"for the initial weights, {caveat}"
@@ -80,18 +81,20 @@ def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datase
 
 
 def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record]]:
-    """Yield the pretraining runs that led to an encoder, following imported runs and initial weights."""
+    """Yield the pretraining runs that led to an encoder, following references, imported runs and initial weights."""
     key = encoder
-    visited = set()  # the copy of an imported encoder names itself as its source
-    while key and key not in visited:
+    visited = set()
+    while key and key not in visited and shared_path_exists(runs.run_folder(key) / SPEC_FILE):
         visited.add(key)
-        record = runs.read(key)
-        if record is None:
-            return
         spec = read_spec(runs, key, EncoderSpec)
-        if isinstance(spec, PretrainSpec):
+        record = runs.read(key)
+        if isinstance(spec, ImportedEncoderSpec) and spec.run:
+            key = spec.run
+        elif record is None:
+            return
+        elif isinstance(spec, PretrainSpec):
             yield spec, record
-            key = run_key(spec.model.weights) if spec.model.weights else ""
+            key = spec.model.weights.weights_key if spec.model.weights else ""
         else:
             source = record.environment.get("imported", {})
             key = source["file"] if source.get("origin") == "run" else ""

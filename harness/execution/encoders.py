@@ -11,20 +11,18 @@ from harness.methods.base import Method
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
 from harness.models.initialisation import apply_init
-from harness.models.interop.backbones import IMPORT_AGAIN, build_backbone
+from harness.models.interop.backbones import TRAIN_AGAIN, build_backbone, load_imported_weights
 from harness.models.interop.libraries import has_fingerprint
 from harness.models.interop.resnets import EncoderConventions
 from harness.models.norm import use_torch_batch_norms
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
-from harness.specs.base import ENCODER_FILE, EncoderSpec
+from harness.specs.base import EncoderSpec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec, find_backbone
 from harness.specs.method_file import METHOD_COPY_NAME
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import load_last_state
-
-TRAIN_AGAIN = "run `harness clean --retire {key} --reason damaged`; the next sweep will retrain it"
 
 
 def load_encoder(runs: RunsFolder, key: str, snapshot: Path | None = None) -> Encoder:
@@ -41,13 +39,11 @@ def load_encoder(runs: RunsFolder, key: str, snapshot: Path | None = None) -> En
         encoder.load_state_dict(load_tensors(snapshot, TRAIN_AGAIN.format(key=key)))
         return encoder
     if isinstance(spec, ImportedEncoderSpec):
-        remedy = IMPORT_AGAIN
-        sha256 = spec.tensors_sha256
+        encoder.load_state_dict(load_imported_weights(spec, runs))
     else:  # evaluations take the digest of their encoder from this record, so the file must have these weights
-        remedy = TRAIN_AGAIN.format(key=key)
         record = runs.read(key)
         sha256 = record.output if record is not None else ""
-    encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / ENCODER_FILE, remedy, sha256))
+        encoder.load_state_dict(load_tensors(runs.encoder_file(key), TRAIN_AGAIN.format(key=key), sha256))
     if isinstance(spec, ImportedEncoderSpec) and spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
         problem = f"the features of encoder {key} have changed since it was imported, perhaps after a package update"
         raise DataError(problem, "pass its Python file again to import it as a new encoder")

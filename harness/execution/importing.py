@@ -1,15 +1,15 @@
-"""Import the encoder of another project as a finished run."""
+"""Import the encoder of another project as a finished run, or store a reference to one of our runs."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from torch import Tensor
 
-from harness.config.encoders import check_name_is_free, write_description
+from harness.config.encoders import EncoderDescription, check_name_is_free, write_description
 from harness.core.files import retry_read, write_durably
 from harness.models.interop.backbones import define_backbone
 from harness.models.interop.import_options import NO_OPTIONS, ImportOptions
@@ -59,10 +59,8 @@ def store_encoder(
     size = encoder.image_size or ASSUMED_IMAGE_SIZE
     started = time.time()
     if name is not None:
-        check_name_is_free(name, spec, size)
-    key = write_spec(runs, spec)
-    if encoder.definition:
-        write_durably(runs.attempt_folder(key) / spec.definition_file, lambda file: file.write(encoder.definition))
+        check_name_is_free(name, EncoderDescription(spec, size, source))
+    key = _store_network(spec, encoder.definition, runs)
     save_tensors(runs.attempt_folder(key) / ENCODER_FILE, encoder.state)
     record = Record(
         key=key,
@@ -75,7 +73,7 @@ def store_encoder(
         caveats=encoder.notes,
     )
     runs.write(record.with_end("done", time.time()))
-    described = write_description(name, spec, size, {**source, "word": reference})
+    described = write_description(name, EncoderDescription(spec, size, {**source, "word": reference}))
     shape = f"of width {spec.width}" if spec.has_feature_maps else f"with {spec.features} features"
     network = f"{spec.encoder} {shape} for {size} px"
     conventions = EncoderConventions.of(spec)
@@ -93,10 +91,31 @@ def store_encoder(
 
 def copy_run_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | None, runs: RunsFolder) -> CheckedEncoder:
     """Return the encoder of one of our runs as an imported one."""
+    network, definition = _describe_network(spec, runs)
+    return CheckedEncoder(replace(network, tensors_sha256=tensors_sha256(state)), state, size, definition)
+
+
+def store_references(spec: EncoderSpec, keys: Iterable[str], epoch: int, runs: RunsFolder) -> list[ImportedEncoderSpec]:
+    """Store a reference to each of these runs, whose network `spec` describes. No weights are copied."""
+    network, definition = _describe_network(spec, runs)
+    references = [replace(network, run=key, epoch=epoch) for key in keys]
+    for reference in references:
+        _store_network(reference, definition, runs)
+    return references
+
+
+def _store_network(spec: ImportedEncoderSpec, definition: bytes, runs: RunsFolder) -> str:
+    key = write_spec(runs, spec)
+    if definition:
+        write_durably(runs.attempt_folder(key) / spec.definition_file, lambda file: file.write(definition))
+    return key
+
+
+def _describe_network(spec: EncoderSpec, runs: RunsFolder) -> tuple[ImportedEncoderSpec, bytes]:
+    """Return the spec of one of our encoders as an import without weights, and the definition of its network."""
     if backbone := find_backbone(spec):
         imported, definition = define_backbone(backbone, runs)
-        trained = replace(imported, tensors_sha256=tensors_sha256(state), fingerprint=(), **asdict(spec.style))
-        return CheckedEncoder(trained, state, size, definition)
+        return replace(imported, tensors_sha256="", run="", epoch=0, fingerprint=(), **asdict(spec.style)), definition
     encoder, width, norm = spec.architecture
     mean, std = spec.normalisation
     imported = ImportedEncoderSpec(
@@ -104,10 +123,10 @@ def copy_run_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | No
         encoder=encoder,
         width=width,
         padding="torch",
-        tensors_sha256=tensors_sha256(state),
+        tensors_sha256="",
         norm=norm,
         mean=mean,
         std=std,
         **asdict(spec.style),
     )
-    return CheckedEncoder(imported, state, size)
+    return imported, b""

@@ -15,9 +15,10 @@ from torch import nn
 from harness.core.files import shared_path_exists, write_json
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
-from harness.execution.encoders import TRAIN_AGAIN, load_encoder
+from harness.execution.encoders import load_encoder
 from harness.execution.pretrain import SUPERVISED_LAYER, add_test_scores
 from harness.execution.run_dataset import check_opened_dataset
+from harness.models.interop.backbones import TRAIN_AGAIN
 from harness.models.tensor_files import load_tensors
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import drop_classifier_scores

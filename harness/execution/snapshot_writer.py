@@ -9,8 +9,8 @@ from pathlib import Path
 from harness.core.files import make_folder, path_exists, read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.text import join_words
-from harness.tracking.records import SNAPSHOTS_FOLDER, RecordError
-from harness.tracking.snapshots import REQUEST_FILE, list_snapshots, snapshot_file
+from harness.tracking.records import SNAPSHOTS_FOLDER, RecordError, snapshot_file
+from harness.tracking.snapshots import REQUEST_FILE, list_snapshots
 from harness.training.pretraining import Pretraining
 
 

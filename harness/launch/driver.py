@@ -19,7 +19,7 @@ from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.datasets import dataset_facts
-from harness.specs.encoders import find_import_key
+from harness.specs.encoders import find_import_key, find_reference
 from harness.tracking.code_version import current_commit
 from harness.tracking.records import RunsFolder, write_spec
 
@@ -65,7 +65,7 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
         if not isinstance(encoder, EncoderSpec):
             continue
         key = find_import_key(encoder)
-        if key and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
+        if key and not find_reference(encoder) and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             remedy = "import the checkpoint again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: the imported encoder is not in {runs.path}; {remedy}")
 

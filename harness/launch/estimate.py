@@ -309,7 +309,7 @@ def warn_of_other_results(expansions: Sequence[ExpandedTable], runs: Sequence[Ne
         if not found:
             continue
         replicate, record = found[0]
-        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "different candidate runs"
+        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other input runs"
         problem = f"found {pluralize(len(found), 'earlier result')} with different settings ({differences})"
         remedy = f"to use them, check out commit {record.commit[:7]} and restore the settings and {PRECISION_VARIABLE}"
         print_notice(f"{expansion.name}: {problem}; {remedy}")
@@ -327,7 +327,7 @@ def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolde
     """List the settings that differ between an earlier evaluation (including its encoder) and the current cell."""
     differences = _compare_settings(earlier, replicate.evaluation)
     subject = earlier.spec.get("subject")
-    if subject and (encoder := runs.read_all([subject]).get(subject)):
+    if subject and replicate.pretraining and (encoder := runs.read_all([subject]).get(subject)):
         differences = _compare_settings(encoder, replicate.encoder) + differences
     return list(dict.fromkeys(differences))
 

@@ -56,7 +56,7 @@ class RunQueue:
         for run in list(self.left.values()):
             if run.key in self._taken or run.key not in self.left:
                 continue
-            if any(key in self.left for key in run.spec.needs):
+            if any(key in self.left for key in run.needs):
                 continue
             if time.monotonic() < self._busy_until.get(run.key, 0.0):
                 continue
@@ -134,7 +134,7 @@ class RunQueue:
         if status == "done":
             return
         for other in list(self.left.values()):
-            if other.key not in self.left or run.key not in other.spec.needs:
+            if other.key not in self.left or run.key not in other.needs:
                 continue
             if status not in ENDED_STATUSES:
                 self.end(other, "skipped")

@@ -67,13 +67,14 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
             by_place[cell.row, _name_further_evaluation(cell), number.metric].append(number)
 
     partners = match_baseline_rows(expansion)
+    imported = {one.cell for one in expansion.replicates if one.encoder.is_imported}
     differences = []
     for number in scores:
         cell = cells[number.cell]
         others = by_place[partners.get(cell.row), _name_further_evaluation(cell), number.metric]
         for other in others:
             if other is not number and (len(others) == 1 or _shares_values(cell, cells[other.cell])):
-                is_trained = not (cell.imported and cells[other.cell].imported)
+                is_trained = not {number.cell, other.cell} <= imported
                 repeats_training = is_trained and experiment.seeds_of == "encoder"
                 differences.append(Difference(number, other, repeats_training=repeats_training))
     on_test_split = [one for one in differences if is_test_metric(one.number.metric)]

@@ -159,7 +159,7 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
         settings = defaultdict[str, dict[str, Any]](dict)
         for cell, used in expansion.cell_settings.items():
             for name, value in used.items():
-                if name != "seed":
+                if name not in ("seed", "run"):  # they differ between the seeds of a cell
                     settings[cell][name] = tuple(value) if isinstance(value, list) else value
         frame = tabulate_results(expansion, results)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))

@@ -480,11 +480,14 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     packages = defaultdict[str, list[str]](list)
     for replicate in expansion.replicates:
         changed: list[str] = []
-        for record in results.finished(replicate.keys):
-            changed += find_changed_files(record, replicate.specs, results.runs)
+        finished = results.finished(replicate.keys)
+        sources = results.list_sources(replicate.encoder) if finished else {}
+        evaluated = replicate.encoder_key if replicate.pretraining else next(iter(sources), replicate.encoder_key)
+        for record in (*finished, *results.list_records(sources)):
+            changed += find_changed_files(record, replicate.specs | sources, results.runs)
             if isinstance(results, ResultsFile):
                 commits |= {code.commit: results.versions.get(code.commit, "") for code in record.code_versions}
-            if record.key in (replicate.encoder_key, replicate.evaluation_key):
+            if record.key in (evaluated, replicate.evaluation_key):
                 caveats[replicate.cell] += record.caveats + record.leaks
             if record.key == replicate.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
                 edge_choices[replicate.cell].append(str(record.selection.get("chosen")))

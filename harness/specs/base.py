@@ -108,7 +108,10 @@ class Spec:
 class EncoderSpec(Spec):
     """An encoder that can be evaluated: pretrained by this project, untrained, or imported from another project."""
 
-    is_imported: ClassVar[bool] = False
+    @property
+    def is_imported(self) -> bool:
+        """Return whether the weights are a copy, which depends on no run."""
+        return False
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, Literal, Self
+from typing import Literal, Self
 
-from harness.specs.base import Channels, EncoderSpec, Init, NormType, neutral
+from harness.specs.base import Channels, EncoderSpec, Init, NormType, Spec, neutral
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.run_key import run_key
 from harness.specs.style import AugmentationStyle, Interpolation, ViewStyle
@@ -23,7 +23,7 @@ Library = Literal["harness", "timm", "transformers", "python"]
 
 @dataclass(frozen=True, kw_only=True)
 class ImportedEncoderSpec(EncoderSpec):
-    """An imported encoder, which was trained by another project.
+    """An encoder that an experiment does not train: an imported copy, or a reference to one of our pretraining runs.
 
     Attributes:
         encoder: the name of a built-in encoder, a description of another ResNet's layers, or the architecture's name in
@@ -39,6 +39,8 @@ class ImportedEncoderSpec(EncoderSpec):
             Code and weights alone do not identify the encoder, because imported packages may change.
         norm: the normalisation layers of a ResNet that this project builds.
         augmentation_style, interpolation: the settings of the pretraining, if the encoder was trained by this project.
+        run, epoch: for a reference, the key of the pretraining run that holds the weights, and the epoch of its
+            snapshot or 0 for its final encoder. `tensors_sha256` is then empty, because the run can be repeated.
 
     """
 
@@ -57,8 +59,17 @@ class ImportedEncoderSpec(EncoderSpec):
     fingerprint: tuple[float, ...] = neutral(())
     augmentation_style: AugmentationStyle = neutral("deepmind")
     interpolation: Interpolation = neutral("bicubic")
+    run: str = neutral("")
+    epoch: int = neutral(0)
 
-    is_imported: ClassVar[bool] = True
+    @property
+    def is_imported(self) -> bool:
+        return not self.run
+
+    @property
+    def weights_key(self) -> str:
+        """Return the key of the folder that holds the weights."""
+        return self.run or run_key(self)
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:
@@ -164,6 +175,21 @@ def find_import_key(spec: EncoderSpec) -> str | None:
     """Return the run key of the imported encoder whose files this encoder needs, or None."""
     backbone = find_backbone(spec)
     return run_key(backbone.imported) if backbone and backbone.imported else None
+
+
+def find_reference(spec: Spec) -> ImportedEncoderSpec | None:
+    """Return the reference to another run whose weights an encoder has, or from which its pretraining starts."""
+    backbone = find_backbone(spec) if isinstance(spec, EncoderSpec) else None
+    if backbone and backbone.continues and backbone.imported and backbone.imported.run:
+        return backbone.imported
+    return None
+
+
+def find_subject_key(spec: EncoderSpec) -> str:
+    """Return the key by which evaluations name an encoder. A run's final encoder has one key, whoever evaluates it."""
+    if isinstance(spec, ImportedEncoderSpec) and spec.run and not spec.epoch:
+        return spec.run
+    return run_key(spec)
 
 
 @dataclass(frozen=True, kw_only=True)

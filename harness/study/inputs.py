@@ -14,11 +14,12 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from harness.config.encoders import ENCODER, WEIGHTS
-from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input
+from harness.config.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
+from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input, read_saved
 from harness.config.names import (
     DATASET_PREFIX,
     IMPORT_PREFIX,
+    check_encoder_word,
     check_images_word,
     experiment_file_names,
     is_file_name,
@@ -33,19 +34,20 @@ from harness.config.setting_files import list_encoders
 from harness.config.site_settings import data_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.custom_code import is_saved_copy
-from harness.core.errors import DataError
+from harness.core.errors import ConfigError, DataError
 from harness.core.text import Say, print_notice
 from harness.specs.datasets import find_dataset, is_public
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.references import (
-    expand_snapshots,
     has_form_of_hub_name,
     names_run,
     recall_python_encoder,
     resolve_encoder,
+    split_epoch,
     warn_if_source_changed,
 )
+from harness.study.source_runs import expand_snapshots, list_named_runs, refer_to_run
 
 if TYPE_CHECKING:
     from harness.data.storage.prepared_dataset import Dataset
@@ -96,7 +98,7 @@ class Importer:
     def _import_encoders(self, data: Mapping[str, Any], executes: bool) -> dict[str, Any]:
         names = {}
         for reference in sorted(data.get("encoders", ()), key=has_form_of_hub_name):  # report errors before downloads
-            names[reference] = self._import_encoder(reference, executes)
+            names[reference] = self._import_encoder(reference, executes, is_evaluated=True)
         has_weights = any(WEIGHTS in data.get(section, ()) for section in ("set", "grid", "paired"))
 
         def resolve(key: str, reference: str) -> str:
@@ -107,8 +109,8 @@ class Importer:
                     remedy = f"set {WEIGHTS}={reference} to start from the pretrained weights"
                     print_notice(f"{ENCODER}={reference} starts with random weights; {remedy}")
                 return reference
-            if reference not in names:
-                names[reference] = self._import_encoder(reference, executes)
+            if reference not in names or names_run(reference):
+                names[reference] = self._import_encoder(reference, executes, is_evaluated=key not in (ENCODER, WEIGHTS))
             if key == ENCODER and names[reference] in ENCODER_NAMES:
                 return IMPORT_PREFIX + names[reference]
             return names[reference]
@@ -118,7 +120,10 @@ class Importer:
             resolved["encoders"] = list(dict.fromkeys(resolved["encoders"]))
         return resolved | _name_rows(data, names)
 
-    def _import_encoder(self, reference: str, executes: bool) -> str:
+    def _import_encoder(self, reference: str, executes: bool, *, is_evaluated: bool) -> str:
+        if names_run(reference):
+            check_encoder_word(reference, Path(), "ENCODER")
+            return refer_to_run(reference, self.profile, every_seed=is_evaluated)
         if Path(reference).suffix == ".py" and not executes and Path(reference).exists():
             self.has_skipped_code = True
             return recall_python_encoder(reference)
@@ -247,23 +252,60 @@ def _name_dataset(source: str) -> str:
 
 
 def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container[str]) -> None:
-    """Warn about files, encoders and images that changed after the experiments were saved. Runs no custom code."""
-    imports = experiment_file_names("imported")
+    """Warn about files, encoders and images that changed after the experiments were saved. Runs no custom code.
 
-    def check_input(key: str, reference: str) -> str:
-        name = reference.removeprefix(IMPORT_PREFIX)
-        if key in IMAGE_KEYS:
-            _warn_if_images_changed(reference)
-        elif reference not in ENCODER_NAMES and name in imports:
-            warn_if_source_changed(name)
+    An experiment that refers to the runs of another experiment shares these warnings.
+    """
+    imports = experiment_file_names("imported")
+    waiting = [experiment for experiment in experiments if experiment.name not in foreign]
+    followed = set()
+    while waiting:
+        experiment = waiting.pop(0)
+        if experiment.was_saved:
+            warn_of_changed_files(experiment)
+        for key, reference in _list_inputs(experiment):
+            name = reference.removeprefix(IMPORT_PREFIX)
+            if key in IMAGE_KEYS:
+                if experiment.was_saved:
+                    _warn_if_images_changed(reference)
+            elif reference not in ENCODER_NAMES and name in imports:
+                described = read_description(name)
+                address, _ = split_epoch(described.source.get("word", ""))
+                source = (address, *described.runs.values())
+                if described.runs and source not in followed:
+                    followed.add(source)
+                    _warn_if_runs_changed(described, experiment)
+                    waiting += filter(None, [read_saved(address.partition(":")[0])])
+                elif experiment.was_saved and not described.runs:
+                    warn_if_source_changed(name)
+
+
+def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
+    """Return the encoders and datasets that an experiment and its recipes name, each after its key."""
+    inputs = []
+
+    def collect(key: str, reference: str) -> str:
+        inputs.append((key, reference))
         return reference
 
-    for experiment in experiments:
-        if experiment.was_saved and experiment.name not in foreign:
-            warn_of_changed_files(experiment)
-            map_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS), check_input)
-            for document in read_recipe_documents(experiment):
-                map_values(list_encoders(document), ENCODER_KEYS, check_input)
+    map_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS), collect)
+    for document in read_recipe_documents(experiment):
+        imported = experiment.imports.get(str(document.path), {})
+        inputs += [(key, imported.get(word, word)) for key, word in list_encoders(document).items()]
+    return inputs
+
+
+def _warn_if_runs_changed(described: EncoderDescription, experiment: Experiment) -> None:
+    """Warn if the address of a reference has come to mean other runs, as after an edit to a method."""
+    address, _ = split_epoch(described.source.get("word", ""))
+    try:
+        current, _ = list_named_runs(address, described.source.get("profile", ""))
+    except ConfigError:
+        current = {}
+    shared = current.keys() & described.runs.keys()
+    if not shared or any(current[seed] != described.runs[seed] for seed in shared):
+        problem = f"{address} has been changed or removed since {experiment.name} was saved"
+        print_notice(f"{problem}, which still uses the earlier runs; to use the present runs, name {address} again")
 
 
 def _warn_if_images_changed(dataset: str) -> None:

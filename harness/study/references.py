@@ -52,16 +52,16 @@ from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, fil
 from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.requested import limit_seeds
 from harness.reporting.winners import find_winners, list_rivals, read_scores, require_validation_scores
-from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
+from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.specs.run_key import run_key
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
-from harness.tracking.records import FINISHED_STATES, STATE_FILE, RunsFolder, read_spec
+from harness.tracking.records import FINISHED_STATES, SPEC_FILE, STATE_FILE, RunsFolder, read_spec, snapshot_file
 from harness.tracking.results import Results, read_results
-from harness.tracking.snapshots import Snapshot, list_snapshots, snapshot_file, suggest_training_again
+from harness.tracking.snapshots import Snapshot, list_snapshots, suggest_training_again
 
 if TYPE_CHECKING:
     from harness.methods.base import Method
@@ -175,8 +175,11 @@ def is_run_outdated(key: str, runs: RunsFolder) -> bool:
 
 
 def warn_if_outdated(key: str, runs: RunsFolder) -> None:
-    """Warn if the user loads the weights or curves of an outdated run, which the tables exclude."""
-    if is_run_outdated(key, runs):
+    """Warn if the user loads the weights of an outdated or retired run, which the tables exclude."""
+    record = runs.read(key)
+    if record is not None and record.state == "retired":
+        print_notice(f"{key} is retired ({record.error}); `harness run` repeats it")
+    elif is_run_outdated(key, runs):
         print_notice(f"{key} is outdated because its inputs have changed; `harness run` repeats it")
 
 
@@ -202,7 +205,7 @@ class NamedEncoder(NamedTuple):
 
 
 def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
-    """Resolve an encoder reference, importing the encoder if necessary. Cells are looked up in `profile`.
+    """Resolve a reference to an external encoder, and import the encoder if necessary.
 
     Imports are cached in HARNESS_HOME by Hugging Face model name or by file content.
     """
@@ -211,12 +214,12 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
         name = reference.removeprefix(IMPORT_PREFIX)
         warn_if_source_changed(name)
     else:
-        cache_file = _find_cache_file(reference, profile)
+        cache_file = _find_cache_file(reference)
         name = _read_cached_name(cache_file)
         if not name:
             name = import_reference(reference, None, profile, NO_OPTIONS, print_notice)
             # a training run may have overwritten the file during the import
-            if cache_file is not None and cache_file == _find_cache_file(reference, profile):
+            if cache_file is not None and cache_file == _find_cache_file(reference):
                 write_user_file(cache_file, name.encode(), "set HARNESS_HOME to a writable folder")
     described = read_description(name)
     return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
@@ -256,13 +259,24 @@ def _has_form_of_run(reference: str) -> bool:
 
 def find_named_run(reference: str, profile: str) -> str:
     """Return the run key for a cell, a sweep with one cell, or a key prefix."""
-    if reference in saved_names():
-        reference = _address_only_cell(reference, profile)
-    return resolve_run_key(reference, profile, read_site().runs)
+    return resolve_run_key(name_cell(reference, profile), profile, read_site().runs)
 
 
-def _address_only_cell(sweep: str, profile: str) -> str:
-    """Return the address of a sweep's cell; raise ConfigError if it has several."""
+def locate_weights(key: str, runs: RunsFolder) -> tuple[str, int]:
+    """Return the run that has the weights which a run trains or evaluates, and their epoch; 0 for the final encoder."""
+    if not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+        return key, 0
+    spec: Spec = read_spec(runs, key)
+    if isinstance(spec, ImportedEncoderSpec):
+        return spec.weights_key, spec.epoch
+    subject = find_encoder_key(spec)
+    return locate_weights(subject, runs) if subject else (key, 0)
+
+
+def name_cell(sweep: str, profile: str) -> str:
+    """Return the address of a sweep's only cell, and any other address unchanged."""
+    if sweep not in saved_names():
+        return sweep
     first, *others = (cell for cell in expand_table(sweep, profile).cells if not is_before_training(cell))
     if others:
         raise ConfigError(
@@ -272,33 +286,34 @@ def _address_only_cell(sweep: str, profile: str) -> str:
     return f"{sweep}:{first}"
 
 
-def find_snapshot(reference: str, profile: str) -> Snapshot | None:
-    """Return the snapshot that a reference such as `table5b:byol@100` names; None if it has another form."""
+def split_epoch(reference: str) -> tuple[str, str]:
+    """Split `RUN@10` or `RUN@all` at the @. Without such an ending, the second part is empty."""
     named = _SNAPSHOT.fullmatch(reference)
-    if not (named and names_run(reference)):
+    return (named[1], named[2]) if named else (reference, "")
+
+
+def find_snapshot(reference: str, profile: str) -> Snapshot | None:
+    """Return the snapshot that a reference names: `table5b:byol@100`, or a cell that evaluates a snapshot."""
+    if not names_run(reference):
         return None
-    address, epoch = named.groups()
+    address, epoch = split_epoch(reference)
+    if not epoch:
+        _, evaluated = locate_weights(find_named_run(address, profile), read_site().runs)
+        if not evaluated:
+            return None
+        epoch = str(evaluated)
     snapshots = _list_run_snapshots(address, profile)
     if epoch == ALL_SNAPSHOTS or int(epoch) not in snapshots:
         raise ConfigError(f"{reference}: name one epoch", f"{address} has snapshots at epochs {join_words(snapshots)}")
     return snapshots[int(epoch)]
 
 
-def expand_snapshots(reference: str, profile: str) -> list[str]:
-    """Expand `RUN@all` into one reference per snapshot; leave any other reference unchanged."""
-    named = _SNAPSHOT.fullmatch(reference)
-    if not (named and named[2] == ALL_SNAPSHOTS and names_run(reference)):
-        return [reference]
-    return [f"{named[1]}@{epoch}" for epoch in _list_run_snapshots(named[1], profile)]
-
-
 def _list_run_snapshots(address: str, profile: str) -> dict[int, Snapshot]:
     """Return the snapshots of a run by epoch, with the final encoder last; raise ConfigError if it has no snapshots."""
     runs = read_site().runs
-    key = find_named_run(address, profile)
-    if not shared_path_exists(runs.run_folder(key) / "spec.json"):
+    key, _ = locate_weights(find_named_run(address, profile), runs)
+    if not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
         raise ConfigError(f"{address} was not trained with the {profile} profile", "run it with --snapshot-every N")
-    key = find_encoder_key(read_spec(runs, key)) or key
     spec = read_spec(runs, key, EncoderSpec)
     if not isinstance(spec, PretrainSpec):
         raise ConfigError(f"{address} has no snapshots, because it is not a pretraining run", "leave out the @")
@@ -342,7 +357,7 @@ def _import_path(path: Path, name: str | None, options: ImportOptions, say: Say,
 
 
 def _import_run(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
-    """Import a copy of a run's encoder. The copy is unaffected if the run is later retired or repeated."""
+    """Import a copy of a run's encoder. Unlike a reference, it is unaffected by what happens to the run later."""
     from harness.execution import importing  # noqa: PLC0415  # imports torch
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
 
@@ -351,6 +366,7 @@ def _import_run(reference: str, name: str | None, profile: str, options: ImportO
     runs = read_site().runs
     snapshot = find_snapshot(reference, profile)
     key = snapshot.key if snapshot else _find_run_encoder(reference, profile)
+    warn_if_outdated(key, runs)
     spec = read_spec(runs, key, EncoderSpec)
     state = load_encoder(runs, key, snapshot.file if snapshot else None).state_dict()
     size = spec.data.image_size if isinstance(spec, PretrainSpec) else None
@@ -379,18 +395,8 @@ def _find_run_encoder(reference: str, profile: str) -> str:
     )
 
 
-def _find_cache_file(reference: str, profile: str) -> Path | None:
+def _find_cache_file(reference: str) -> Path | None:
     """Return the import cache file for a reference's current content, or None if it cannot be cached."""
-    if snapshot := find_snapshot(reference, profile):
-        warn_if_outdated(snapshot.key, read_site().runs)
-        return _cache_file(reference, f"{snapshot.key} {files_sha256([snapshot.file])}")
-    if names_run(reference):
-        runs = read_site().runs
-        key = _find_run_encoder(reference, profile)
-        warn_if_outdated(key, runs)
-        record = runs.read(key)
-        output = record.output if record else ""
-        return _cache_file(reference, f"{key} {output}")
     path = with_its_folder(Path(reference))
     if not path_exists(path):
         return _cache_file(reference, "hub") if HUB_NAME.fullmatch(reference) else None

@@ -40,6 +40,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets
 from harness.study.report import build_tables, find_folders, narrow_to_selected_cells
 from harness.study.selection import Selection
+from harness.study.source_runs import refuse_unusable_sources
 from harness.study.sync import BackgroundSync
 from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
@@ -296,9 +297,10 @@ def _has_packages(sha256: str) -> bool:
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
     """Print the cost of repeating runs whose code has changed; if confirmed, retire them and return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
-    again = [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]
+    again = [run for run in plan.runs if run.finished and changed & {run.key, *run.needs}]
     if not again:
         return set()
+    refuse_unusable_sources([*plan.missing, *again], site)
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
     say(f"runs to repeat: {name_runs(again)} (about {hours}); their evaluations in other tables are retired too")
     if not confirm():

@@ -521,6 +521,7 @@ def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
     expansion = expand_experiment(experiment, profile)
     if not experiment.is_packaged:
         _check_batches(expansion)
+        _check_source_seeds(expansion)
         build_layout(expansion)
     return expansion
 
@@ -538,6 +539,19 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
         raise expansion.experiment.error("baseline", problem)
     if expansions and all(one.experiment.differences and not one.experiment.baseline for one in expansions):
         raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
+
+
+def _check_source_seeds(expansion: ExpandedTable) -> None:
+    """Raise ConfigError if the user asks for more seeds than an evaluated run has, and no method could use them."""
+    experiment = expansion.experiment
+    if experiment.trained_methods or experiment.seeds_of == "evaluation":
+        return
+    wanted = experiment.seed_count or (len(experiment.seeds) if experiment.files and not experiment.table else 0)
+    for described in map(read_description, experiment.encoders):
+        if 0 < len(described.runs) < wanted:
+            problem = f"{described.title} has only {pluralize(len(described.runs), 'finished seed')}, not {wanted}"
+            remedy = f"train more seeds with `harness run`, and then name {described.title} again"
+            raise ConfigError(problem, remedy)
 
 
 def _check_batches(expansion: ExpandedTable) -> None:

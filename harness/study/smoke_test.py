@@ -22,7 +22,7 @@ from harness.launch.smoke_test import FullRuns
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.base import EncoderSpec
-from harness.specs.encoders import find_import_key
+from harness.specs.encoders import find_import_key, find_reference
 from harness.study.datasets import ensure_datasets
 from harness.study.report import report_folder
 from harness.study.running import check_custom_methods, check_custom_transforms, describe_failures, describe_run_notes
@@ -85,6 +85,11 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
             for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of an external model
                 if file.is_file() and file.name != RECORD_FILE:
                     (site.runs.attempt_folder(key) / file.name).symlink_to(file)
+    for reference in filter(None, map(find_reference, specs.values())):
+        link = site.runs.encoder_file(reference.run, reference.epoch)
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(real.encoder_file(reference.run, reference.epoch))
     return plan_runs(short, profile, site, measured=False)
 
 

@@ -91,6 +91,7 @@ from harness.study.selection import (
 from harness.study.sharing import Source
 from harness.study.smoke_test import SmokeTestResult, run_smoke_test
 from harness.study.snapshots import refuse_useless_snapshots, warn_of_missing_snapshots
+from harness.study.source_runs import refuse_unusable_sources, warn_of_source_runs
 from harness.study.sync import send_files, sync_results
 from harness.tracking.results import Results, read_results
 from harness.tracking.results_file import ResultsFile
@@ -233,6 +234,7 @@ class Study:
         plan = plan_runs(self.selection.requested, self.profile, self.site, gpu)
         warn_of_changed_code(plan.runs)
         warn_of_outdated_runs(plan.runs)
+        warn_of_source_runs(plan.expansions, self.site)
         warn_of_missing_snapshots(plan.runs, self.site.runs)
         warn_of_missing_datasets(plan, self.site)
         warn_of_other_results(plan.expansions, plan.runs, self.site)
@@ -283,6 +285,8 @@ class Study:
         refuse_old_splits(self.selection.expansions)
         refuse_useless_snapshots(self.selection.expansions)
         plan = plan_execution(self.selection, self.site, self._say)
+        refuse_unusable_sources(plan.missing, self.site)
+        warn_of_source_runs(plan.expansions, self.site)
         warn_of_missing_snapshots(plan.runs, self.site.runs)
         unchanged = [one for one in plan.expansions if not list_changes(self.selection.experiments[one.table])]
         warn_of_other_results(unchanged, plan.runs, self.site)  # `save` reports changed experiments
@@ -454,6 +458,7 @@ class Study:
         warn_of_unreadable_records(runs, self.site)
         warn_of_changed_code(runs)
         warn_of_outdated_runs(runs)
+        warn_of_source_runs(expansions, self.site)
         return runs
 
     def _read_running_progress(self, runs: Sequence[NeededRun]) -> dict[str, float]:

@@ -209,6 +209,13 @@ class Mlflow:
                     self._hide_run(run, loss)
         self._has_tagged_lost_rows = True
 
+    def hide_experiment(self, profile: str, name: str) -> None:
+        """Hide the rows of an experiment that has been removed, even if other experiments still have their runs."""
+        if experiment := self.list_experiments().get((profile, name)):
+            for run in self._search_runs(experiment.experiment_id, IS_CURRENT):
+                if run.data.tags.get(ROW_TAG) != FILES_ROW:
+                    self._hide_run(run, "no: its experiment was cleaned")
+
     def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
         """Upload files as an experiment's artifacts; do nothing if the experiment is not in MLflow."""
         experiment = self._find_experiment(expansion)
@@ -348,11 +355,14 @@ class Mlflow:
             except (RecursionError, ValueError):
                 warn(f"skipping the MLflow run {run.info.run_name}, because its tags are corrupt")
                 continue
-            for record in records:
+            encoder = run.data.params.get("encoder_key")
+            sources = tuple(record for record in records if record.kind == "pretrain" and record.key != encoder)
+            for record in (one for one in records if one not in sources):
                 names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
                 read_curve = partial(self._read_curve, run.info.run_id, names)
                 is_outdated = record.key in run.data.tags.get(OUTDATED_TAG, "").split()
-                copies[record.key] = Copy(record, run.info.experiment_id, run.info.run_id, read_curve, is_outdated)
+                info = run.info
+                copies[record.key] = Copy(record, info.experiment_id, info.run_id, read_curve, is_outdated, sources)
         return copies
 
     def _read_curve(self, run_id: str, names: Sequence[str]) -> list[MetricPoint]:

@@ -125,13 +125,14 @@ def build_row(place: Place, results: Results) -> Row | None:
         if key in valid:  # a cell without an evaluation has one run in both roles
             logs[role] = valid.pop(key), results.runs.metric_log(key)
     finished = results.finished(record.key for record, _ in logs.values())
+    sources = [key for key in results.list_sources(replicate.encoder) if key not in replicate.keys]
     tags = {
         CURRENT_TAG: standing,
         "state": state,
         "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
         "error": " ".join(record.error for record in records if record.error)[:MAX_CHARACTERS],
         OUTDATED_TAG: " ".join(record.key for record in records if results.state(record.key) == OUTDATED),
-        **_pack_records(records),
+        **_pack_records([*records, *results.list_records(sources)]),
         # the sizes change with new points, and are sent last to confirm that everything else has arrived
         "harness.log_sizes": str([_measure_log(log) for _, log in logs.values()]),
     }
@@ -196,8 +197,12 @@ def _measure_log(log: MetricLog) -> int:
 
 
 def _pack_records(records: Collection[Record]) -> dict[str, str]:
-    """Encode records as tags, which MLflow searches return. Specs are omitted, because the parameters contain them."""
-    content = json.dumps([asdict(replace(record, spec={})) for record in records], separators=(",", ":"))
+    """Encode records as tags, which MLflow searches return.
+
+    Only pretraining runs keep their specs, because they may belong to an experiment that the reader does not have.
+    """
+    packed = [record if record.kind == "pretrain" else replace(record, spec={}) for record in records]
+    content = json.dumps([asdict(record) for record in packed], separators=(",", ":"))
     starts = range(0, len(content), MAX_CHARACTERS)
     return {f"{RECORDS_TAG}.{part}": content[start : start + MAX_CHARACTERS] for part, start in enumerate(starts)}
 

@@ -36,7 +36,7 @@ from harness.core.files import (
     write_json,
 )
 from harness.core.from_dict import from_dict
-from harness.specs.base import RunSpec, Spec
+from harness.specs.base import ENCODER_FILE, RunSpec, Spec
 from harness.specs.code_file import CODE_SOURCES
 from harness.specs.kinds import parse_spec
 from harness.specs.method_file import METHOD_COPY_NAME
@@ -209,6 +209,11 @@ class RunsFolder:
             return folder / RECORD_FILE
         return folder / STARTED_FILE
 
+    def encoder_file(self, key: str, epoch: int = 0) -> Path:
+        """Return the file with a run's snapshot of an epoch or, for 0, with its final encoder; it need not exist."""
+        attempt = self.attempt_folder(key)
+        return snapshot_file(attempt, epoch) if epoch else attempt / ENCODER_FILE
+
     def log_file(self, key: str) -> Path:
         """Return the file with everything that a run has printed, which exists once an attempt has begun."""
         return self.run_folder(key) / LOG_FILE
@@ -252,6 +257,10 @@ class RunsFolder:
         """Return the keys of all runs that were started, except those that this user may not read."""
         names = (path.name for path in list_folder(self.path) if _KEY.fullmatch(path.name))
         return sorted(name for name in names if path_exists(self.record_file(name)))
+
+
+def snapshot_file(attempt: Path, epoch: int) -> Path:
+    return attempt / SNAPSHOTS_FOLDER / f"epoch-{epoch}.safetensors"
 
 
 def attempt_number(folder: Path) -> int:

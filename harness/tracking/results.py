@@ -8,7 +8,11 @@ from pathlib import Path
 
 from harness.config.expanded_table import CellReplicate
 from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError
 from harness.core.text import print_notice
+from harness.specs.base import Spec
+from harness.specs.encoders import find_reference
+from harness.specs.kinds import parse_spec
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.records import FINISHED_STATES, MetricPoint, Record, RecordError, RunsFolder
 
@@ -28,6 +32,7 @@ class Copy:
     run_id: str
     read_curve: Callable[[], list[MetricPoint]] = list
     is_outdated: bool = False  # at the time when the record was sent
+    sources: tuple[Record, ...] = ()  # the other runs from which its cell has weights; they may have no row
 
 
 class Results:
@@ -64,7 +69,23 @@ class Results:
 
     def record(self, key: str) -> Record | None:
         """Return the record of a run, even of an outdated one; None if it does not exist or cannot be read."""
-        return self.copies[key].record if key in self.copies else self.read_record(key)
+        if key in self.copies:
+            return self.copies[key].record
+        if self.runs:
+            return self.read_record(key)
+        return next((source for copy in self.copies.values() for source in copy.sources if source.key == key), None)
+
+    def list_sources(self, spec: Spec) -> dict[str, Spec]:
+        """Return the other pretraining runs from which an encoder has its weights, by key, the nearest first."""
+        sources: dict[str, Spec] = {}
+        while (reference := find_reference(spec)) and reference.run not in sources:
+            record = self.record(reference.run)
+            try:
+                spec = parse_spec(record.spec if record else None)
+            except StructureError:  # the run has been deleted, or comes from a damaged results file
+                break
+            sources[reference.run] = spec
+        return sources
 
     def list_records(self, keys: Iterable[str]) -> list[Record]:
         """Return the records of these runs, skipping runs without a record."""
@@ -94,9 +115,16 @@ class Results:
         # a diverged candidate is not a failure, because another candidate can be chosen
         if evaluation == "pending" and "failed" in map(self.state, replicate.keys):
             return "failed"
-        if OUTDATED in (evaluation, encoder):
+        if OUTDATED in (evaluation, encoder) or self._has_lost_encoder(replicate):
             return OUTDATED
         return "done" if evaluation == "done" else "pending"
+
+    def _has_lost_encoder(self, replicate: CellReplicate) -> bool:
+        """Return whether the evaluation of another experiment's run was retired together with that run."""
+        record = self.record(replicate.evaluation_key)
+        if record is None or record.state != "retired" or record.is_retired_alone:
+            return False
+        return replicate.reference is replicate.encoder
 
     def curve(self, key: str) -> list[MetricPoint]:
         """Return the metrics that a run has reported during training, in order."""

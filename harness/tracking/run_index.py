@@ -1,7 +1,8 @@
 """Index the run keys that each experiment has used with each profile.
 
 A table finds its runs by key, so after a setting has changed, earlier results can be found only through this index.
-The index also provides run names without planning a table. No result depends on it.
+The index also provides run names without planning a table. `harness clean` reads from it which runs an experiment
+has started. No result depends on it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ Index = dict[str, tuple[str, ...]]  # the keys of runs by `cell:seed`
 
 def add_to_index(home: Path, expansion: ExpandedTable) -> None:
     """Add the current runs of an experiment to its index."""
-    file = _index_file(home, expansion.profile, expansion.name)
+    file = index_file(home, expansion.profile, expansion.name)
     try:
         index = _read_index_file(file)
         for replicate in expansion.replicates:
@@ -38,7 +39,7 @@ def add_to_index(home: Path, expansion: ExpandedTable) -> None:
 
 
 def read_index(home: Path, profile: str, experiment: str) -> Index:
-    return _read_index_file(_index_file(home, profile, experiment))
+    return _read_index_file(index_file(home, profile, experiment))
 
 
 def read_all_indexes(home: Path) -> dict[tuple[str, str], Index]:
@@ -51,6 +52,16 @@ def read_all_indexes(home: Path) -> dict[tuple[str, str], Index]:
     return indexes
 
 
+def name_indexed_runs(home: Path) -> dict[str, tuple[str, str]]:
+    """Return an address such as `table5b:byol:0` and a profile for each run, by its key."""
+    names: dict[str, tuple[str, str]] = {}
+    for (profile, experiment), index in read_all_indexes(home).items():
+        for cell_and_seed, keys in index.items():
+            for key in keys:
+                names.setdefault(key, (f"{experiment}:{cell_and_seed}", profile))
+    return names
+
+
 def list_keys(index: Index) -> set[str]:
     return set().union(*index.values())
 
@@ -60,7 +71,7 @@ def list_seeds(index: Index) -> set[int]:
     return {int(seed) for seed in seeds if seed.isdecimal()}
 
 
-def _index_file(home: Path, profile: str, experiment: str) -> Path:
+def index_file(home: Path, profile: str, experiment: str) -> Path:
     return home / INDEX_FOLDER / profile / f"{experiment}.json"
 
 

@@ -28,10 +28,6 @@ class Snapshot(NamedTuple):
     file: Path
 
 
-def snapshot_file(attempt: Path, epoch: int) -> Path:
-    return attempt / SNAPSHOTS_FOLDER / f"epoch-{epoch}.safetensors"
-
-
 def list_snapshots(attempt: Path) -> list[int]:
     """Return the epochs of the snapshots in the folder of an attempt, in ascending order."""
     folder = attempt / SNAPSHOTS_FOLDER

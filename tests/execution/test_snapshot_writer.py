@@ -17,8 +17,8 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.base import ENCODER_FILE
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import Record, RunsFolder, write_spec
-from harness.tracking.snapshots import list_snapshots, snapshot_file
+from harness.tracking.records import Record, RunsFolder, snapshot_file, write_spec
+from harness.tracking.snapshots import list_snapshots
 from harness.training.loop import Stopped
 from tests.support.messages import mentions
 from tests.support.public_commands import watch_updates

@@ -234,15 +234,16 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("norm", soak_except(["batch", "group"], "group"))
-def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
+def test_a_cell_and_a_sweep_of_ours_can_be_imported(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
     replicate = expand_table("own", "laptop").replicates[0]
     runs = read_site().runs
     trained = ResNet(*replicate.encoder.architecture).eval()
     save_encoder(runs.attempt_folder(write_spec(runs, replicate.encoder)) / "encoder.safetensors", trained)
-    named = resolve_encoder("own", "laptop")
-    assert (named.key, named.image_size) == (resolve_encoder(f"own:{replicate.cell}", "laptop").key, 24)
+    assert main(["import", "own", "--as", "whole"]) == main(["import", f"own:{replicate.cell}", "--as", "cell"]) == 0
+    named = resolve_encoder("whole", "laptop")
+    assert (named.key, named.image_size) == (resolve_encoder("cell", "laptop").key, 24)
     assert named.name in experiment_file_names("imported")
     images = torch.randn(2, 3, 24, 24)
     assert torch.equal(load_encoder(runs, named.key).eval()(images), trained(images))

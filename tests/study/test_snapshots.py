@@ -19,9 +19,8 @@ from harness.launch.site import read_site
 from harness.study.job import open_job, write_job
 from harness.study.search import declare_best
 from harness.tracking.mlflow_rows import describe_view
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import Record, RunsFolder, snapshot_file
 from harness.tracking.results import read_results
-from harness.tracking.snapshots import snapshot_file
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import read_plan, read_weights, run_here

@@ -23,18 +23,21 @@ from harness.models.interop.libraries import (
 from harness.models.interop.resnets import EncoderConventions, build_imported_encoder
 from harness.models.norm import adopt_batch_norms
 from harness.models.tensor_files import load_tensors
-from harness.specs.base import ENCODER_FILE
 from harness.specs.encoders import TIMM_PREFIX, Backbone, ImportedEncoderSpec
 from harness.specs.run_key import run_key
 
 IMPORT_AGAIN = "import it again with `harness import`"
+TRAIN_AGAIN = "run `harness clean --retire {key} --reason damaged`; the next sweep will retrain it"
 
 
 class ImportFolders(Protocol):
     """Locates the files of an imported encoder, which is all that training needs from the runs folder."""
 
     def attempt_folder(self, key: str, /) -> Path:
-        """Return the folder with the definition and the weights of the import `key`."""
+        """Return the folder with the definition of the import `key`."""
+
+    def encoder_file(self, key: str, epoch: int, /) -> Path:
+        """Return the file with the weights of an import, or of a run after an epoch."""
 
 
 def build_initial_backbone(backbone: Backbone, runs: ImportFolders | None) -> Encoder:
@@ -42,12 +45,19 @@ def build_initial_backbone(backbone: Backbone, runs: ImportFolders | None) -> En
     encoder = build_backbone(backbone, runs)
     if backbone.continues:
         assert backbone.imported is not None, "only an import has weights"
-        path = _import_folder(backbone.imported, runs) / ENCODER_FILE
-        if not path.is_file():
-            raise DataError(f"{path} (from model.weights) is missing", IMPORT_AGAIN)
-        encoder.load_state_dict(load_tensors(path, IMPORT_AGAIN, backbone.imported.tensors_sha256))
+        encoder.load_state_dict(load_imported_weights(backbone.imported, runs))
     adopt_batch_norms(encoder)
     return encoder
+
+
+def load_imported_weights(spec: ImportedEncoderSpec, runs: ImportFolders | None) -> dict[str, torch.Tensor]:
+    """Return the weights of an imported copy, or of the run that a reference names."""
+    assert runs is not None, "weights are read from the folder of their run"
+    path = runs.encoder_file(spec.weights_key, spec.epoch)
+    remedy = TRAIN_AGAIN.format(key=spec.run) if spec.run else IMPORT_AGAIN
+    if not path.is_file():
+        raise DataError(f"{path} is missing", remedy)
+    return load_tensors(path, remedy, spec.tensors_sha256)
 
 
 def build_backbone(backbone: Backbone, runs: ImportFolders | None) -> Encoder:

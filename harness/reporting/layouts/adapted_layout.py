@@ -126,7 +126,7 @@ class _CustomRow:
 
     @property
     def has_byols_encoder(self) -> bool:
-        return not (self.replicate.encoder.is_imported or find_own_encoder(self.recipe))
+        return self.replicate.pretraining is not None and not find_own_encoder(self.recipe)
 
 
 def _add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
@@ -244,7 +244,7 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
             yield escape_controls(_describe_code(custom.label, custom.method))
         if custom.method or custom.recipe or custom.overruled:
             yield from map(escape_controls, _describe_training(custom))
-        if custom.replicate.encoder.is_imported:
+        if custom.replicate.pretraining is None:
             yield (
                 f"{custom.label} is evaluated like BYOL's encoder, but may differ from it in size and "
                 "pretraining data; the paper has no numbers for it."

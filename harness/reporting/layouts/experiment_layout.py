@@ -501,7 +501,7 @@ def _describe_topic(expansion: ExpandedTable) -> str:
     """Return what an experiment compares, such as `Effect of τ base on BYOL, compared with SimCLR`."""
     experiment = expansion.experiment
     cells = _list_cells(expansion)
-    titles = {cell.row: "imported encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
+    titles = {cell.row: "pretrained encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
     main_cells = [cell for cell in cells if cell.trial] or cells[:1]
     main = dict.fromkeys(titles[cell.row] for cell in main_cells)
     if experiment.table:

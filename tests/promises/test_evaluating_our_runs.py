@@ -1,0 +1,176 @@
+"""`evaluate RUN` and `weights=RUN` refer to a run, so their results follow whatever happens to that run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from tests.support.messages import mentions
+from tests.support.public_commands import SHORT, read_scores, read_weights, run_here
+from tests.support.stress.cheap_runs import DIVERGING_LR, SHARED_CODE, TRAINING_CODE, CheapRuns
+from tests.support.stress.workspace import IMAGES, METHOD, Workspace, write_version
+from tests.support.tiers import soak_except
+
+pytestmark = pytest.mark.slow
+TRAINING = "run byol --name mine --snapshot-every 20"
+TOP1 = "linear_imagenet.top1"
+USES = {
+    "final": ["evaluate mine --evaluate knn --name later"],
+    "snapshots": ["evaluate mine@all --name later"],
+    "weights": ["run byol --set weights=mine --name later"],
+    "chain": [
+        "run byol --set weights=mine@20 --name middle --snapshot-every 20",
+        "evaluate middle@20 --name later",
+    ],
+}
+
+
+def use(workspace: Workspace, kind: str) -> list[str]:
+    """Give the commands that use `mine`, and return the names of their experiments."""
+    for command in USES[kind]:
+        workspace.do(command)
+    return [command.partition("--name ")[2].split()[0] for command in USES[kind]]
+
+
+def read_key(workspace: Workspace, name: str = "mine", seed: int = 0) -> str:
+    return str(workspace.show(name).frame.query(f"seed == {seed}")["encoder_key"].iloc[0])
+
+
+def read_values(workspace: Workspace, name: str, cell: str) -> dict[int, float]:
+    numbers = workspace.show(name, test="all").numbers
+    return {seed: value for (one, seed, metric), value in numbers.items() if (one, metric) == (cell, TOP1)}
+
+
+def test_evaluate_uses_the_finished_seeds_and_never_pretrains(workspace: Workspace, cheap_runs: CheapRuns) -> None:
+    workspace.do(f"{TRAINING} --seeds 2 --first-seed 5")
+    work = cheap_runs.work
+    workspace.do("evaluate mine --name later")
+    assert read_values(workspace, "later", "mine") == read_values(workspace, "mine", "byol")
+    assert list(read_values(workspace, "later", "mine")) == [5, 6]
+    assert mentions(workspace.do("evaluate mine --seeds 3", code=2).warnings, "mine", 2, 3)
+    assert mentions(workspace.do("run later --seeds 3", code=2).warnings, "mine", 2, 3)
+    assert cheap_runs.work == work, "the run has this evaluation already"
+    assert "import" not in (workspace.home / "experiments/later/laptop/later.notes.md").read_text()
+
+
+def test_a_table_of_the_paper_takes_a_run_with_any_seed(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --first-seed 5")
+    workspace.do("run 1a --encoder mine --name later")
+    shown = workspace.show("later").frame.dropna(subset="value")
+    assert read_key(workspace, seed=5) in set(shown["encoder_key"])
+
+
+def test_a_diverged_seed_is_not_left_out_of_the_mean(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --set lr={DIVERGING_LR}")
+    workspace.do("evaluate mine --name later")
+    assert set(workspace.show("later").frame["state"]) == {"diverged"}
+    assert mentions(workspace.do("run byol --set weights=mine", code=2).warnings, read_key(workspace))
+
+
+@pytest.mark.parametrize("kind", soak_except(USES, "snapshots", "chain"))
+def test_results_follow_a_fix_to_the_code(workspace: Workspace, kind: str, tmp_path: Path, data: Path) -> None:
+    workspace.do(TRAINING)
+    names = use(workspace, kind)
+    write_version(SHARED_CODE, 1)
+    for name in names:
+        workspace.do(f"run {name} --redo-changed --yes")
+    assert mentions(workspace.show("later").warnings, read_key(workspace), SHARED_CODE)
+
+    workspace.do("run mine --redo-changed --yes")
+    assert "outdated" in set(workspace.show("later").frame["state"])
+    for name in names:
+        workspace.do(f"run {name}")
+    new = Workspace(tmp_path / "new", data / "digits")
+    new.do(TRAINING)
+    use(new, kind)
+    assert (workspace.show("later").numbers, workspace.show("later").warnings) == (new.show("later").numbers, "")
+
+
+@pytest.mark.parametrize("kind", soak_except(USES, "final", "chain"))
+def test_results_are_outdated_while_their_run_is_retired(
+    workspace: Workspace, kind: str, cheap_runs: CheapRuns
+) -> None:
+    workspace.do(TRAINING)
+    first, *_ = use(workspace, kind)
+    before = workspace.show("later").numbers
+    key = read_key(workspace)
+    workspace.do(f"clean --retire {key} --reason wrong")
+    shown = workspace.show("later")
+    assert (shown.numbers, set(shown.frame["state"])) == ({}, {"outdated"})
+    work = cheap_runs.work
+    assert mentions(workspace.do(f"run {first}", code=2).warnings, key, "harness run mine")
+    assert cheap_runs.work == work
+    workspace.do(f"clean --restore {key}")
+    assert workspace.show("later").numbers == before
+
+
+def test_one_command_repeats_a_run_before_the_runs_that_need_it(workspace: Workspace) -> None:
+    workspace.do(TRAINING)
+    use(workspace, "chain")
+    write_version(TRAINING_CODE, 1)
+    workspace.do("run later middle mine --redo-changed --yes")
+    shown = workspace.show("later")
+    assert (set(shown.frame["state"]), shown.warnings) == ({"done"}, "")
+
+
+@pytest.mark.parametrize(
+    ("file", "training"),
+    [(METHOD, f"run {METHOD} --name mine"), (IMAGES, f"run byol --data {IMAGES} --set batch_size=32 --name mine")],
+)
+def test_the_warning_about_an_edited_file_is_shared(workspace: Workspace, file: str, training: str) -> None:
+    workspace.do(f"{training} --snapshot-every 20")
+    use(workspace, "chain")
+    write_version(file, 1)
+    assert Path(file).name in workspace.show("later").warnings
+    workspace.do(f"{training} --snapshot-every 20")
+    assert mentions(workspace.show("later").warnings, "mine", "middle")
+    use(workspace, "chain")
+    assert not workspace.show("later").warnings
+
+
+@pytest.mark.parametrize("lr", [0.2, DIVERGING_LR])
+def test_the_score_of_a_snapshot_outlives_the_run_and_the_file(
+    workspace: Workspace, lr: float, cheap_runs: CheapRuns
+) -> None:
+    cheap_runs.interrupt_at = 1
+    workspace.do(f"{TRAINING} --set lr={lr}", code=130)
+    cheap_runs.interrupt_at = None
+    assert mentions(workspace.do("evaluate mine", code=2).warnings, "mine")
+    workspace.do("evaluate mine@20 --name later")
+    before = workspace.show("later").numbers
+    assert before
+    for command in ("run mine", "clean --snapshots --yes", "evaluate mine@20 --name later"):
+        workspace.do(command)
+        assert (workspace.show("later").numbers, workspace.show("later").warnings) == (before, "")
+
+    write_version(SHARED_CODE, 1)
+    assert mentions(workspace.do("run later --redo-changed --yes", code=2).warnings, 20, read_key(workspace))
+    assert workspace.show("later").numbers == before, "a score that cannot be computed again is not retired"
+
+
+def test_an_import_is_independent_and_its_knn_score_is_one_seed(workspace: Workspace) -> None:
+    workspace.do(TRAINING)
+    workspace.do("import mine --as kept")
+    workspace.do("evaluate kept --evaluate knn --seeds 3 --name later")
+    before = workspace.show("later").numbers
+    assert {seed for _, seed, _ in before} == {0}
+    workspace.do(f"clean {read_key(workspace)} --yes")
+    assert (workspace.show("later").numbers, workspace.show("later").warnings) == (before, "")
+
+
+@pytest.mark.usefixtures("project", "without_mlflow")
+@pytest.mark.parametrize("backbone", soak_except(["resnet_tiny", "timm/test_resnet"], "resnet_tiny"))
+def test_real_weights_reach_the_evaluation_and_the_next_run(backbone: str) -> None:
+    """Check with real training that a reference gives the same scores as an imported copy of the same snapshot."""
+    settings = ["--set", f"backbone={backbone}", "--set", "epochs=2", "--set", "image_size=8"]
+    run_here("byol", *settings, "--evaluate", "none", "--snapshot-every", "1", "--name", "mine")
+    assert main(["import", "mine@1", "--as", "copy"]) == 0
+    scores = []
+    for name, encoder in (("referring", "mine@1"), ("copying", "copy")):
+        run_here("byol", *SHORT, "--set", f"weights={encoder}", "--name", name)
+        scores.append(read_scores(name))
+    assert scores[0] == scores[1]
+    assert read_weights("referring:byol") == read_weights("copying:byol")
+    assert read_weights("referring:untrained") == read_weights("mine:byol@1")
