@@ -61,7 +61,7 @@ COMMAND_GROUPS = {
         "explain": Command("show which runs produced a number, and their costs", "table5b:byol"),
         "config": Command("list the settings of a recipe, or of this machine or cluster", "settings byol lr"),
         "mlflow": Command("open the MLflow UI, or sync all runs to MLflow", "ui --port 5001"),
-        "clean": Command("delete caches or runs (asks first), or exclude a run from the tables", "table5b:byol"),
+        "clean": Command("delete caches, experiments or runs (asks first; also `rm`), or retire runs", "table5b"),
     },
 }
 COMMANDS = {name: command for group in COMMAND_GROUPS.values() for name, command in group.items()}

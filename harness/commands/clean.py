@@ -1,19 +1,22 @@
-"""`harness clean`: delete caches and the given runs, or exclude a run from the tables."""
+"""`harness clean`: delete caches, experiments or runs, or exclude runs from the tables."""
 
 from __future__ import annotations
 
 import re
 from argparse import ArgumentParser
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
+from harness.config.experiment import saved_names
 from harness.core.errors import ConfigError
-from harness.core.text import escape_controls, print_line, print_notice
+from harness.core.text import escape_controls, join_words, pluralize, print_line, print_notice
 from harness.launch.site import Site, read_site
 from harness.study.references import resolve_cell, resolve_run_key
-from harness.study.sync import sync_home
+from harness.study.removal import Usage
+from harness.study.sync import open_mlflow, sync_home
 from harness.tracking.cleanup import (
     WRITE_REMEDY,
     Garbage,
@@ -27,10 +30,11 @@ from harness.tracking.cleanup import (
 )
 from harness.tracking.records import Record
 from harness.tracking.results import TrackingError
-from harness.tracking.run_index import list_keys, name_indexed_runs, read_all_indexes
+from harness.tracking.run_index import name_indexed_runs
 from harness.tracking.sqlite_file import find_sqlite_file
 
 KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table
+SPARED = "keeping these pretraining runs, which other experiments may need; give their run keys to include them:"
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -38,7 +42,8 @@ def add_arguments(parser: ArgumentParser) -> None:
         "names",
         nargs="*",
         metavar="NAME",
-        help="also delete the run with this key, or the evaluations of an experiment or a cell such as table5b:byol",
+        help="also remove an experiment, the evaluations of a cell such as table5b:byol, or the run with this key; "
+        "a name never deletes a pretraining run, or an evaluation that another experiment uses",
     )
     parser.add_argument(
         "--states",
@@ -58,7 +63,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         dest="address",
         metavar="RUN",
         help="exclude runs from the tables without deleting them: a run key and the runs that depend on it, or the "
-        "evaluations of a cell or experiment",
+        "evaluations that only this cell or experiment uses",
     )
     parser.add_argument("--reason", help="why the run is retired; saved in the run's record and in MLflow")
     parser.add_argument(
@@ -86,20 +91,21 @@ def clean(
     if len(actions) > 1:
         raise ConfigError("choose only one action: delete (NAME, --states, --snapshots), --retire or --restore")
     site = read_site()
+    usage = Usage(site, profile)
     if address and reason:
-        return _retire_runs(address, reason, profile, site)
+        return _retire_runs(_find_named([address], usage, profile, site), reason, usage, site)
     if restore:
-        restored = restore_runs(site.runs, _find_named_runs(restore, profile, site))
+        restored = restore_runs(site.runs, _find_named(restore, usage, profile, site).runs)
         if not restored:
             problem = "nothing to restore: no finished run is retired, or the run has already been repeated"
             raise ConfigError(f"{' '.join(restore)}: {problem}")
         return _announce("restored", restored, site)
+    named = _find_named(names, usage, profile, site)
     if states or snapshots:
-        keys = _find_named_runs(names, profile, site) if names else set(site.runs.keys())
-        _delete_files(partial(_list_kept_files, keys, site, states=states, snapshots=snapshots), (), site, yes)
+        keys = named.runs if names else set(site.runs.keys())
+        _delete_files(partial(_list_kept_files, keys, site, states=states, snapshots=snapshots), yes)
         return 0
-    keys = _spare_pretrainings(names, profile, site)
-    _delete_files(partial(_list_files, keys, site), keys, site, yes)
+    _remove(named, usage, profile, site, yes)
     if not names and (kept := _list_kept_files(site.runs.keys(), site, states=True)):
         print_line(f"kept: {_megabytes(kept)} of final training states; `harness clean --states` deletes them")
     if not names and (kept := _list_kept_files(site.runs.keys(), site, snapshots=True)):
@@ -107,51 +113,88 @@ def clean(
     return 0
 
 
-def _retire_runs(name: str, reason: str, profile: str, site: Site) -> int:
-    keys = _spare_pretrainings([name], profile, site)
+@dataclass
+class _Named:
+    """What the user has named.
+
+    Attributes:
+        experiments: the experiments that are named as a whole.
+        owners: these experiments, and those of the named cells.
+        runs: the keys of all named runs. For an experiment, this includes runs with its earlier settings.
+        keys: the runs that are named by their keys.
+
+    """
+
+    experiments: list[str] = field(default_factory=list)
+    owners: set[str] = field(default_factory=set)
+    runs: set[str] = field(default_factory=set)
+    keys: set[str] = field(default_factory=set)
+
+
+def _find_named(names: Sequence[str], usage: Usage, profile: str, site: Site) -> _Named:
+    named = _Named()
+    for name in dict.fromkeys(names):
+        if name in usage.names:
+            named.experiments.append(name)
+            named.owners.add(name)
+            named.runs.update(usage.list_runs(name))
+        elif ":" in name:
+            cell = resolve_cell(name, profile)
+            named.owners.add(cell.name)
+            named.runs.update(cell.runs())
+        elif KEY_START.fullmatch(name):
+            named.keys.add(resolve_run_key(name, profile, site.runs))
+        else:
+            problem = f"'{name}' is not a run key, a cell, or an experiment that was run with the {profile} profile"
+            raise ConfigError(problem, f"available experiments: {', '.join(usage.names) or 'none'}")
+    named.runs |= named.keys
+    return named
+
+
+def _spare_shared_runs(named: _Named, usage: Usage, site: Site) -> tuple[set[str], list[Record]]:
+    """Return the runs to delete or retire, and the pretraining runs, which count only if given by run key."""
+    records = site.runs.read_all(sorted(named.runs - named.keys), print_notice)
+    pretrainings = [record for record in records.values() if record.kind == "pretrain"]
+    evaluations = {key for key, record in records.items() if record.kind != "pretrain"}
+    users = usage.find_other_users(evaluations, named.owners) if evaluations else {}
+    if users:
+        others = join_words(sorted(set().union(*users.values())))
+        print_line(f"keeping {pluralize(len(users), 'evaluation run')}, also used by {others}")
+    return named.keys | (evaluations - users.keys()), pretrainings
+
+
+def _retire_runs(named: _Named, reason: str, usage: Usage, site: Site) -> int:
+    keys, pretrainings = _spare_shared_runs(named, usage, site)
+    _print_pretrainings(SPARED, pretrainings, site)
     if not keys:
-        raise ConfigError(
-            f"{name} has no evaluation runs with the {profile} profile", "to retire a pretraining run, give its run key"
-        )
+        problem = f"{join_words(named.owners)} has no evaluation run of its own with this profile"
+        raise ConfigError(problem, "to retire a shared run or a pretraining run, give its run key")
     return _announce("retired", retire_runs(site.runs, keys, reason), site)
 
 
-def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]:
-    """Return the keys of the named runs. For an experiment, this includes runs with its earlier settings."""
-    experiments = {}
-    for (its_profile, experiment), index in read_all_indexes(site.home).items():
-        if its_profile == profile:
-            experiments[experiment] = list_keys(index)
-    keys = set()
-    for name in names:
-        if name in experiments:
-            keys.update(experiments[name])
-        elif ":" in name:
-            keys.update(resolve_cell(name, profile).runs())
-        elif KEY_START.fullmatch(name):
-            keys.add(resolve_run_key(name, profile, site.runs))
-        else:
-            problem = f"'{name}' is not a run key, a cell, or an experiment that was run with the {profile} profile"
-            raise ConfigError(problem, f"available experiments: {', '.join(experiments) or 'none'}")
-    return keys
+def _remove(named: _Named, usage: Usage, profile: str, site: Site, yes: bool) -> None:
+    """Delete caches and what the user has named, and list the pretraining runs that are then unused."""
+    keys, pretrainings = _spare_shared_runs(named, usage, site)
+    saved = [name for name in named.experiments if name in saved_names()]
+    for name in saved:
+        if why := usage.explain_keeping(name):
+            print_line(f"keeping the definition of {name}, because {why}")
+    if not named.experiments:
+        _print_pretrainings(SPARED, pretrainings, site)
+    elif unused := [record for record in usage.list_unused_pretrainings(named.experiments) if record.key not in keys]:
+        _print_pretrainings("keeping these pretraining runs, although no other experiment uses them:", unused, site)
+        print_line(f"`harness clean {' '.join(record.key for record in unused)}` deletes them")
+
+    def update_mlflow() -> None:
+        if named.owners or keys:
+            _update_mlflow(site, [(profile, name) for name in saved if name not in saved_names()])
+
+    _delete_files(partial(_list_files, keys, named.experiments, usage, site), yes, update_mlflow)
 
 
-def _spare_pretrainings(names: Sequence[str], profile: str, site: Site) -> set[str]:
-    """Return the keys of the named runs. Pretraining runs are shared, so they count only if given by run key."""
-    key_starts = tuple(name for name in names if KEY_START.fullmatch(name))
-    keys = set()
-    spared = []
-    for key, record in site.runs.read_all(sorted(_find_named_runs(names, profile, site)), print_notice).items():
-        if record.kind == "pretrain" and not key.startswith(key_starts):
-            spared.append(record)
-        else:
-            keys.add(key)
-    if spared:
-        _print_pretrainings(spared, site)
-    return keys
-
-
-def _print_pretrainings(records: Sequence[Record], site: Site) -> None:
+def _print_pretrainings(heading: str, records: Sequence[Record], site: Site) -> None:
+    if not records:
+        return
     names = name_indexed_runs(site.home)
     table = text_table(["key", "cell", "dataset", "state"], ["epochs", "seed", "device hours", "MB"])
     for record in records:
@@ -161,12 +204,12 @@ def _print_pretrainings(records: Sequence[Record], site: Site) -> None:
         size = measure_garbage(site.runs.run_folder(record.key), "").bytes
         texts = map(escape_controls, (record.key, address, spec["data"]["dataset"], record.state))
         table.add_row(*texts, str(spec["schedule"]["epochs"]), str(spec["seed"]), f"{hours:.2f}", f"{size / 1e6:.1f}")
-    print_line("keeping these pretraining runs, which other experiments may need; give their run keys to include them:")
+    print_line(heading)
     print_table(table)
 
 
-def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str], site: Site, yes: bool) -> None:
-    """List files and delete them after confirmation. If `keys` names entire runs, also update MLflow."""
+def _delete_files(list_files: Callable[[], list[Garbage]], yes: bool, then: Callable[[], None] = lambda: None) -> None:
+    """List files and delete them after confirmation. `then` follows even if some files could not be deleted."""
     listed = list_files()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
@@ -187,8 +230,7 @@ def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str]
             deleted.append(entry)
         except OSError as error:
             failures.append(f"{entry.path} ({error.strerror})")
-    if keys:
-        _update_mlflow(site)
+    then()
     print_line(f"deleted {_megabytes(deleted)}")
     if failures:
         problem = f"{len(failures)} of {len(failures) + len(deleted)} paths could not be deleted, such as {failures[0]}"
@@ -207,15 +249,15 @@ def _list_kept_files(
     return listed
 
 
-def _list_files(keys: Collection[str], site: Site) -> list[Garbage]:
-    if keys and driver_is_running(site.ray_folder):
+def _list_files(keys: Collection[str], experiments: Sequence[str], usage: Usage, site: Site) -> list[Garbage]:
+    if (keys or experiments) and driver_is_running(site.ray_folder):
         raise ConfigError(f"a sweep is running in {site.home}, and may need these runs", "wait until it finishes")
     named = []
     for key, record in site.runs.read_all(sorted(keys), print_notice).items():
         named.append(measure_garbage(site.runs.run_folder(key), f"the whole run: {record.kind}, {record.state}"))
     folders = {entry.path for entry in named}
     caches = [entry for entry in find_garbage(site.runs, site.ray_folder) if folders.isdisjoint(entry.path.parents)]
-    return caches + named
+    return caches + named + [entry for name in experiments for entry in usage.list_files(name)]
 
 
 def _megabytes(listed: Sequence[Garbage]) -> str:
@@ -230,10 +272,13 @@ def _announce(action: str, records: Sequence[Record], site: Site) -> int:
     return 0
 
 
-def _update_mlflow(site: Site) -> None:
+def _update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
+    """Sync the results directory, and hide the `removed` experiments, which are given by profile and name."""
     file = find_sqlite_file(site.tracking_uri)
     try:
         if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
             sync_home(site)
+            for profile, name in removed:
+                open_mlflow(site).hide_experiment(profile, name)
     except TrackingError as error:
         print_notice(f"{error}; `harness mlflow sync` updates MLflow later")

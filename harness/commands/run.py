@@ -18,7 +18,7 @@ from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice, unique_notices
-from harness.study.job import open_job, write_job
+from harness.study.job import open_job, record_submission, write_job
 from harness.study.running import retire_changed_runs
 from harness.study.study import RunsFailedError, Study
 from harness.tracking.cleanup import restore_runs
@@ -82,10 +82,10 @@ def check_job(
         raise ConfigError("--debug needs a terminal, but a batch job has none", "remove --debug or --submit")
     if arguments.pop("dry_run"):
         raise ConfigError("--dry-run does not submit a job", "remove --submit, or use `harness plan --gpus N`")
-    if arguments.pop("job"):  # it was checked when it was first submitted
+    if job := arguments.pop("job"):  # it was checked when it was first submitted
         if redo_changed:
             raise ConfigError("--job: the runs were fixed when the job was submitted", "remove --redo-changed")
-        return JobCommand(words)
+        return JobCommand(words, on_accepted=partial(record_submission, job))
     study = _select_study(command_name, arguments)
     estimate = study.check(**gpus)
     with ExitStack() as undo:
@@ -99,10 +99,15 @@ def check_job(
         print_cost(estimate)
         folder = write_job(study.selection, study.site.home)
         undo.callback(shutil.rmtree, folder)
+
+        def save(number: str) -> None:
+            record_submission(folder, number)
+            study.save(estimate.plan)
+
         return JobCommand(
             ["run", "--job", str(folder)],
             needs_gpus=estimate.needs_gpus,
-            on_accepted=partial(study.save, estimate.plan),
+            on_accepted=save,
             on_refused=undo.pop_all().close,
         )
 

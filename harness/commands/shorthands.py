@@ -10,7 +10,14 @@ from typing import NoReturn
 
 from harness.core.errors import ConfigError
 
-COMMAND_SYNONYMS = {"train": "run", "pretrain": "run", "compare": "run", "reproduce": "run", "eval": "evaluate"}
+COMMAND_SYNONYMS = {
+    "train": "run",
+    "pretrain": "run",
+    "compare": "run",
+    "reproduce": "run",
+    "eval": "evaluate",
+    "rm": "clean",
+}
 _OPTION_SYNONYMS = {
     "--dataset": "--data",
     "--seed": "--first-seed",

@@ -33,7 +33,7 @@ class JobCommand:
 
     words: Sequence[str]
     needs_gpus: bool = False
-    on_accepted: Callable[[], None] = lambda: None
+    on_accepted: Callable[[str], None] = lambda _number: None
     on_refused: Callable[[], None] = lambda: None
 
 
@@ -87,7 +87,7 @@ class Submission:
         except ConfigError:
             checked.on_refused()
             raise
-        checked.on_accepted()
+        checked.on_accepted(number)
         print_line(f"submitted job {number}: {shlex.join(job.flags) or 'with the defaults of the cluster'}")
         print_line(f"  queue status:  squeue --jobs={number}")
         print_line(f"  progress:      tail -F {job.log_file(number)}")

@@ -199,6 +199,14 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
     return earlier
 
 
+def list_saved_files(folder: Path) -> list[Path]:
+    """Return the files that saving an experiment may have written, relative to its folder; others are the user's."""
+    copies = folder.glob(f"files/{16 * '[0-9a-f]'}/*")
+    earlier = [file for file in folder.glob("earlier-*.yaml") if file.stem.removeprefix("earlier-").isdecimal()]
+    names = (EXPERIMENT_FILE, SAVED_FILE, ORIGINALS_FILE, DATASETS_FILE)
+    return [*map(Path, names), *(file.relative_to(folder) for file in (*earlier, *copies))]
+
+
 def _write_definition(folder: Path, definition: bytes) -> None:
     """Write a changed definition with a timestamp. The file's mtime would not survive copying the folder."""
     if _has_content(folder / EXPERIMENT_FILE, definition):

@@ -166,6 +166,16 @@ def _read_gpu_request(options: Mapping[str, str]) -> str:
     return gres[1] if gres else ""
 
 
+def list_job_ids() -> set[str] | None:
+    """Return the ids of all queued and running jobs; None if SLURM is not installed here, or does not answer."""
+    command = ["squeue", "--all", "--noheader", "--format=%F"]
+    try:
+        answer = subprocess.run(command, capture_output=True, text=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return None
+    return set(answer.stdout.split())
+
+
 def request_requeue() -> bool:
     """Request that this SLURM job be requeued, because new nodes cannot join it; return False outside a job."""
     file = os.environ.get(REQUEUE_VARIABLE)

@@ -20,10 +20,12 @@ from harness.core.errors import ConfigError
 from harness.core.files import read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import definitions_root, use_definitions
+from harness.launch.slurm import list_job_ids
 from harness.study.selection import Request, Selection
 
 JOBS_FOLDER = "jobs"  # in HARNESS_HOME
 JOB_FILE = "job.json"
+ID_PREFIX = "slurm-"  # an empty file in the job's folder is named after the id of each submission
 
 
 @dataclass(frozen=True)
@@ -54,6 +56,19 @@ def write_job(selection: Selection, home: Path) -> Path:
         )
     write_json(folder / JOB_FILE, asdict(job))
     return folder
+
+
+def record_submission(folder: Path, number: str) -> None:
+    (folder / f"{ID_PREFIX}{number}").touch()
+
+
+def list_queued_jobs(home: Path) -> list[Path]:
+    """Return the folders of the jobs that are queued or running; all submitted jobs if SLURM cannot be asked."""
+    submissions = sorted(home.glob(f"{JOBS_FOLDER}/*/{ID_PREFIX}*"))
+    queued = list_job_ids() if submissions else None
+    if queued is not None:
+        submissions = [file for file in submissions if file.name.removeprefix(ID_PREFIX) in queued]
+    return list(dict.fromkeys(file.parent for file in submissions))
 
 
 @contextmanager

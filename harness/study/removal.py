@@ -1,0 +1,170 @@
+"""Find what belongs only to the experiments that `harness clean` names, so that removing them harms no other."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+from harness.config.expand import expand_experiment
+from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment import find_experiment, saved_names, table_ids
+from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
+from harness.core.errors import ConfigError
+from harness.core.text import join_words
+from harness.launch.site import Site
+from harness.reporting.figures.papers import FIGURES
+from harness.reporting.latex import BIBLIOGRAPHY_FILE
+from harness.reporting.table_files import FORMATS, RENDERERS
+from harness.specs.base import Spec, find_encoder_key
+from harness.specs.encoders import find_reference
+from harness.study.job import list_queued_jobs, open_job
+from harness.study.report import UNSAVED_FOLDER, report_folder
+from harness.study.selection import select_request
+from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
+from harness.tracking.records import Record, RunsFolder, read_spec
+from harness.tracking.run_index import index_file, list_keys, list_seeds, read_all_indexes
+
+Owner = tuple[str, str]  # a profile and the name of an experiment
+
+
+class Usage:
+    """Which runs each experiment uses with each profile.
+
+    An experiment uses the runs that it has ever started, and the runs that its report would show. A table of the
+    papers counts once it has been run, reported or submitted.
+    """
+
+    def __init__(self, site: Site, profile: str) -> None:
+        self._site = site
+        self._profile = profile
+        self._indexes = read_all_indexes(site.home)
+
+    @property
+    def names(self) -> list[str]:
+        """Return the experiments that can be removed with this profile."""
+        indexed = [name for profile, name in self._indexes if profile == self._profile]
+        return list(dict.fromkeys([*indexed, *saved_names()]))
+
+    def list_runs(self, name: str) -> set[str]:
+        """Return the runs of an experiment's present and earlier definitions, without the runs that it refers to."""
+        owner = self._profile, name
+        expansion = self._expand(owner)
+        return list_keys(self._indexes.get(owner, {})).union(expansion.runs() if expansion else ())
+
+    def find_other_users(self, keys: Collection[str], names: Collection[str]) -> dict[str, list[str]]:
+        """Return the experiments besides `names` that use each of these runs; runs without one are left out."""
+        users: dict[str, list[str]] = {}
+        for (profile, name), used in self._uses.items():
+            if profile != self._profile or name not in names:
+                for key in used.intersection(keys):
+                    users.setdefault(key, []).append(name if profile == self._profile else f"{name} ({profile})")
+        return users
+
+    def list_unused_pretrainings(self, names: Collection[str]) -> list[Record]:
+        """Return the pretraining runs that these experiments use, and that nothing else uses or starts from."""
+        runs = self._site.runs
+        pretrainings = {key: record for key, record in runs.read_all(runs.keys()).items() if record.kind == "pretrain"}
+        named = [(self._profile, name) for name in names]
+        own = _add_sources(set().union(*(self._uses[owner] for owner in named)), runs)
+        used = set().union(*(keys for owner, keys in self._uses.items() if owner not in named))
+        used = _add_sources(used | (pretrainings.keys() - own), runs)
+        return [record for key, record in pretrainings.items() if key in own - used]
+
+    def explain_keeping(self, name: str) -> str:
+        """Return why the saved definition of an experiment must stay, or "" if it can be removed."""
+        profiles = []
+        for (profile, other), index in self._indexes.items():
+            if other == name and profile != self._profile and self._site.runs.read_all(list_keys(index)):
+                profiles.append(profile)
+        if profiles:
+            return f"it has results with the {join_words(profiles)} profile"
+        for folder, expansion in self._queued:
+            if expansion.name == name:
+                return f"the job in {folder} may still be queued"
+        return "it has been edited by hand" if read_saving_time(name) is None else ""
+
+    def list_files(self, name: str) -> Iterator[Garbage]:
+        """Yield the reports of an experiment, its definition unless it must stay, and its list of runs."""
+        folder = self._site.experiments / name
+        unsaved = self._site.home / UNSAVED_FOLDER / name
+        files = _name_report_files(name)
+        for own in (folder / self._profile, folder / REPORT_FOLDER, unsaved / self._profile):
+            yield from measure_files(own, [*files, "index.html", BIBLIOGRAPHY_FILE], f"the reports of {name}")
+        if name.startswith("table"):
+            yield from measure_files(report_folder(self._profile), files, f"the reports of {name}")
+        else:
+            yield from _list_pdf_files(name, self._profile)
+        if name in saved_names() and not self.explain_keeping(name):
+            yield from measure_files(folder, list_saved_files(folder), f"the definition of {name}")
+        if (self._profile, name) in self._indexes:
+            yield measure_garbage(index_file(self._site.home, self._profile, name), f"the list of the runs of {name}")
+
+    @cached_property
+    def _uses(self) -> dict[Owner, set[str]]:
+        built = report_folder(self._profile)
+        reported = [f"table{table}" for table in table_ids() if (built / f"table{table}.csv").exists()]
+        owners = [*self._indexes, *((self._profile, name) for name in (*saved_names(), *reported))]
+        uses = {owner: list_keys(self._indexes.get(owner, {})) for owner in owners}
+        expansions = [*filter(None, map(self._expand, uses)), *(expansion for _, expansion in self._queued)]
+        for expansion in expansions:
+            used = uses.setdefault((expansion.profile, expansion.name), set())
+            for replicate in expansion.replicates:
+                used.update(replicate.keys)
+                if replicate.reference:
+                    used.add(replicate.reference.run)
+        return uses
+
+    @cached_property
+    def _queued(self) -> list[tuple[Path, ExpandedTable]]:
+        queued = []
+        for folder in list_queued_jobs(self._site.home):
+            with suppress(ConfigError), open_job(folder) as job:  # a damaged job cannot start
+                queued += [(folder, one) for one in select_request(job.request, job.profile).expansions]
+        return queued
+
+    def _expand(self, owner: Owner) -> ExpandedTable | None:
+        profile, name = owner
+        try:
+            experiment = find_experiment(name)
+            seeds = list_seeds(self._indexes.get(owner, {})) if experiment.table else ()
+            return expand_experiment(experiment, profile, also=seeds)
+        except ConfigError:  # it was never saved, or does not fit the profile; its index still lists its runs
+            return None
+
+
+def _add_sources(keys: Iterable[str], runs: RunsFolder) -> set[str]:
+    """Return these keys with those of the encoders that they evaluate or start from, directly or not."""
+    found = set(keys)
+    waiting = list(found)
+    while waiting:
+        with suppress(FileNotFoundError, ConfigError):  # it has never started, or cannot be read
+            spec: Spec = read_spec(runs, waiting.pop())
+            reference = find_reference(spec)
+            source = reference.run if reference else find_encoder_key(spec)
+            if source and source not in found:
+                found.add(source)
+                waiting.append(source)
+    return found
+
+
+def _list_pdf_files(name: str, profile: str) -> Iterator[Garbage]:
+    """Yield what `report NAME --pdf` has written."""
+    from harness.reporting.paper import GENERATED_FILES  # noqa: PLC0415  # imports matplotlib
+
+    for folder in (report_folder(profile) / f"paper-{name}{ending}" for ending in ("", "-two-columns")):
+        files = {
+            file for pattern in (*GENERATED_FILES, "paper.tex", BIBLIOGRAPHY_FILE) for file in folder.glob(pattern)
+        }
+        yield from measure_files(folder, sorted(files), f"the PDF report of {name}")
+
+
+def _name_report_files(name: str) -> list[str]:
+    """Return the names of all files that a report of an experiment may write; other files are the user's."""
+    from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
+
+    endings = [*RENDERERS, *(f"ours.{ending}" for ending in FORMATS), *IMAGE_FORMATS, "figure.tex", "html"]
+    change = name.partition("-")[2] if name.startswith("table") else name
+    stems = [name, *(f"figure{figure}-{change}" for figure in FIGURES)]
+    return [f"{stem}.{ending}" for stem in stems for ending in endings]
