@@ -64,7 +64,11 @@ def describe_skipped_updates(spec: RunSpec, reports: Sequence[Mapping[str, float
 
 def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datasets: Path) -> Iterator[str]:
     """Yield how many test images are in each other dataset on which the encoder with this key was pretrained here."""
-    for spec, record in _list_pretrainings(encoder, runs):
+    for pretraining in _list_pretrainings(encoder, runs):
+        if pretraining is None:
+            yield "the test images were not compared with the pretraining data of a run that has been deleted"
+            continue
+        spec, record = pretraining
         if (spec.data.dataset, spec.data.split_id) == (tested.manifest.dataset, tested.manifest.split_id):
             continue
         where = f"the pretraining dataset {spec.data.dataset}"
@@ -80,8 +84,11 @@ def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datase
             yield f"{seen} of the {total} test images of {tested.manifest.dataset} are also in {where}"
 
 
-def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record]]:
-    """Yield the pretraining runs that led to an encoder, following references, imported runs and initial weights."""
+def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record] | None]:
+    """Yield the pretraining runs that led to an encoder, following references, imported runs and initial weights.
+
+    An imported copy outlives its run. None stands for such a run that has been deleted.
+    """
     key = encoder
     visited = set()
     while key and key not in visited and shared_path_exists(runs.run_folder(key) / SPEC_FILE):
@@ -98,3 +105,5 @@ def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[Pretrai
         else:
             source = record.environment.get("imported", {})
             key = source["file"] if source.get("origin") == "run" else ""
+            if key and not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+                yield None

@@ -71,7 +71,7 @@ ENCODER_HELP = (
     "a Hugging Face model such as timm/resnet50.tv_in1k, a timm or transformers folder, a checkpoint, a .py file, a "
     "cell such as table5b:byol, a sweep, a snapshot such as table5b:byol@100, or a name from `harness import --as`"
 )
-_RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
+_RUN_KEY = re.compile(r"[0-9a-f]{6,16}")  # a shorter word is more likely a typo that would match some run
 ALL_SNAPSHOTS = "all"
 _SNAPSHOT = re.compile(rf"(.+)@([0-9]{{1,7}}|{ALL_SNAPSHOTS})")  # 8 digits would be the version of an import
 
@@ -378,6 +378,8 @@ def _import_run(reference: str, name: str | None, profile: str, options: ImportO
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     if snapshot:
         source["epoch"] = str(snapshot.epoch)
+    if record and spec.is_imported:  # its record is written again, and must keep leading to its pretraining run
+        source = record.environment.get("imported", source)
     return importing.store_encoder(copy, source, name, reference, runs, current_commit(), say)
 
 

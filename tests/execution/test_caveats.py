@@ -111,8 +111,9 @@ def pretrain_on_test_images() -> None:
         [f"run byol --set weights=mine@1 {SHORT}"],
         ["import mine --as copied", "evaluate copied"],
         ["import mine --as copied", "clean --retire {key} --reason test --yes", "evaluate copied"],
+        ["import mine --as copied", "evaluate copied --name first", "evaluate first:copied"],
     ],
-    ids=["run", "snapshot", "weights", "weights of a snapshot", "copy", "copy of a retired run"],
+    ids=["run", "snapshot", "weights", "weights of a snapshot", "copy", "copy of a retired run", "cell of a copy"],
 )
 def test_a_later_evaluation_warns_of_test_images_in_pretraining(
     commands: list[str], capsys: pytest.CaptureFixture[str]
@@ -126,6 +127,15 @@ def test_a_later_evaluation_warns_of_test_images_in_pretraining(
     execute(f"{evaluation} --data garden --name later")
     (warning,) = list_leak_warnings(capsys)
     assert mentions(warning, "later")
+
+
+@pytest.mark.soak
+def test_the_copy_of_a_deleted_run_is_not_taken_for_free_of_test_images(capsys: pytest.CaptureFixture[str]) -> None:
+    pretrain_on_test_images()
+    (key,) = set(harness.results("mine")["encoder_key"])
+    for command in ("import mine --as copied", f"clean {key} --yes", "evaluate copied --data garden --name later"):
+        execute(command)
+    assert mentions(capsys.readouterr().err, "later", "test images")
 
 
 def test_a_supervised_run_warns_of_test_images_that_its_initial_weights_have_seen(
