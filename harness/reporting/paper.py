@@ -23,6 +23,7 @@ from harness.reporting.table import Table
 
 TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"
 # files that depend on the results, and are deleted before each new report
+SOURCE_SUFFIXES = (".tex", ".bib", ".pdf")
 GENERATED_FILES = ("paper.pdf", "paper.log", "findings.tex", "tables/*.tex", "figures/*.tex", "figures/*.pdf")
 PDFLATEX = ("pdflatex", "-no-shell-escape", "-interaction=nonstopmode", "-halt-on-error", "-file-line-error")
 DEBIAN_PACKAGE = "texlive-latex-recommended"
@@ -107,13 +108,18 @@ def compile_pdf(source: Path) -> Path:
     pdf = source.with_suffix(".pdf")
     draft = (*PDFLATEX, "-draftmode", source.name)
     with tempfile.TemporaryDirectory() as temporary:
-        copy = shutil.copytree(source.parent, Path(temporary, "paper"))
+        copy = shutil.copytree(source.parent, Path(temporary, "paper"), ignore=_list_foreign_files)
         # The second pass reads the bibliography, and the third the numbers of its entries.
         for command in (draft, ("bibtex", source.stem), draft, (*PDFLATEX, source.name)):
             _run_program(command, copy, source)
         for path in (source.with_suffix(".log"), pdf):
             write_atomically(path, (copy / path.name).read_bytes())
     return pdf
+
+
+def _list_foreign_files(folder: str, names: list[str]) -> list[str]:
+    """Return the files that are not sources. LaTeX would prefer a downloaded .sty or .cls file to the installed one."""
+    return [name for name in names if Path(name).suffix not in SOURCE_SUFFIXES and Path(folder, name).is_file()]
 
 
 def _run_program(command: Sequence[str], folder: Path, source: Path) -> None:

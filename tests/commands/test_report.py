@@ -282,3 +282,13 @@ def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, n
     with raises_naming(UserError, *names) as raised:
         compile_pdf(source)
     assert "\n" not in str(raised.value)
+
+
+@pytest.mark.slow
+@needs_pdflatex
+def test_latex_does_not_load_a_class_from_the_output_folder(tmp_path: Path) -> None:
+    (tmp_path / "article.cls").write_text("\\mistake\n")
+    (tmp_path / "own.bib").write_text("@misc{one, title={One}}\n")
+    body = "\\cite{one}\\bibliographystyle{plain}\\bibliography{own}"
+    (tmp_path / "paper.tex").write_text(f"\\documentclass{{article}}\\begin{{document}}{body}\\end{{document}}\n")
+    assert compile_pdf(tmp_path / "paper.tex").is_file()
