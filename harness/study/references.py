@@ -331,8 +331,10 @@ def _list_run_snapshots(address: str, profile: str) -> dict[int, Snapshot]:
 
 def import_reference(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
     """Import an encoder and return its name. Without `name`, its description is stored in the results directory."""
-    check_home_writable(read_site().home)
     path = with_its_folder(Path(reference))
+    if not (names_run(reference) or path_exists(path) or has_form_of_hub_name(reference)):
+        raise _unknown_reference(reference)
+    check_home_writable(read_site().home)
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)
     if path_exists(path):
@@ -341,8 +343,6 @@ def import_reference(reference: str, name: str | None, profile: str, options: Im
             cache_file = _python_cache_file(path)
             write_user_file(cache_file, imported.encode(), "set HARNESS_HOME to a writable folder")
         return imported
-    if not has_form_of_hub_name(reference):
-        raise _unknown_reference(reference)
     make_folder(unnamed_encoders_folder())
     with tempfile.TemporaryDirectory(prefix="fetching-", dir=unnamed_encoders_folder()) as folder:
         fetched = Path(folder) / path.name

@@ -17,7 +17,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import shared_path_exists
 from harness.core.text import join_words, print_notice
 from harness.launch.plan import NeededRun
-from harness.launch.site import Site, read_site
+from harness.launch.site import Site, check_home_writable, read_site
 from harness.models.interop.import_options import NO_OPTIONS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
@@ -70,6 +70,7 @@ def refer_to_run(reference: str, profile: str, *, every_seed: bool) -> str:
         if problem and runs.read(keys[seed]):
             print_notice(f"seed {seed} of {reference} is left out, because it {problem}")
 
+    check_home_writable(read_site().home)
     first, *_ = store_references(spec, usable.values(), epoch, runs)
     source = {"file": run_key(spec.with_seed(0)), "origin": "run", "word": reference, "profile": profile}
     if named_epoch:
