@@ -99,7 +99,8 @@ def find_image_size(spec: ImportedEncoderSpec) -> int | None:
 
 def list_finished_seeds(encoders: Iterable[str]) -> list[int]:
     """Return the seeds of the runs to which any of these encoders refers."""
-    return sorted({seed for name in encoders for seed in read_description(name).runs})
+    known = set(encoders).intersection(experiment_file_names("imported"))  # any other gets its error with a line
+    return sorted({seed for name in known for seed in read_description(name).runs})
 
 
 def check_name(name: str) -> None:

@@ -188,7 +188,7 @@ def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
     assert not mentions(note, "clean")
 
     shutil.rmtree(read_site().data / "small")
-    execute("evaluate mine --data medium --name last")
+    execute("evaluate mine --data medium --evaluate knn --name last")
     (note,) = find_notes("last")
     assert mentions(note, "mine", "small")
     assert not any(mentions(note, count) for count in counts)
