@@ -148,7 +148,8 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
     only_evaluates = not (experiment.table or experiment.cells or experiment.trained_methods or experiment.search)
     if only_evaluates and "encoders" in changes and first_seed is None:
-        experiment = replace(experiment, seeds=tuple(list_finished_seeds(experiment.encoders)) or experiment.seeds)
+        finished = list_finished_seeds(experiment.encoders)[: count and max(count, len(target.seeds))]
+        experiment = replace(experiment, seeds=tuple(finished) or experiment.seeds)
     if search := experiment.search:
         parse_search_space(search.over)
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))

@@ -247,7 +247,15 @@ def _names_import(reference: str) -> bool:
     """Return whether a reference names an imported encoder. Generated names never shadow a file or a run."""
     if reference.removeprefix(IMPORT_PREFIX) not in experiment_file_names("imported") or os.path.exists(reference):
         return False
+    if not reference.startswith(IMPORT_PREFIX) and _is_named_after_experiment(reference):
+        return False
     return not _has_form_of_run(reference) or (folder_for_kind("imported") / f"{reference}.yaml").exists()
+
+
+def _is_named_after_experiment(name: str) -> bool:
+    """Return whether this is the name of a reference to an experiment, which may have been removed since."""
+    described = read_description(name)
+    return bool(described.runs) and described.source.get("word") == name
 
 
 def _has_form_of_run(reference: str) -> bool:
@@ -464,7 +472,8 @@ def warn_if_source_changed(name: str) -> None:
 def _unknown_reference(reference: str) -> ConfigError:
     """Return the error for an unknown reference, with suggestions of similar names."""
     folder = Path(reference).parent
-    known = [read_description(name).title for name in experiment_file_names("imported")] + saved_names()
+    imports = map(read_description, experiment_file_names("imported"))
+    known = [described.title for described in imports if not described.runs] + saved_names()
     with suppress(OSError):
         known += [str(path) for path in folder.iterdir() if FILE_ENDINGS.search(path.name) or is_model_folder(path)]
     near = difflib.get_close_matches(reference, dict.fromkeys(known))

@@ -154,8 +154,8 @@ def refuse_unusable_sources(todo: Sequence[NeededRun], site: Site) -> None:
         if shared_path_exists(site.runs.encoder_file(reference.run, reference.epoch)):
             continue
         if reference.epoch:
-            problem = f"whose snapshot of epoch {reference.epoch} has been deleted"
-            raise ConfigError(f"{needs}, {problem}", suggest_training_again(reference.run))
+            remedy = f"if it has passed that epoch, its snapshots are gone; {suggest_training_again(reference.run)}"
+            raise ConfigError(f"{needs}, which has no snapshot of epoch {reference.epoch}", remedy)
         raise ConfigError(f"{needs}, which has no encoder", f"`harness explain {reference.run}` shows how it ended")
 
 

@@ -55,6 +55,19 @@ def test_evaluate_uses_the_finished_seeds_and_never_pretrains(workspace: Workspa
     assert "import" not in (workspace.home / "experiments/later/laptop/later.notes.md").read_text()
 
 
+def test_fewer_seeds_are_saved_with_the_evaluation(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --seeds 2")
+    workspace.do("evaluate mine --evaluate knn --seeds 1 --name later")
+    assert set(workspace.show("later").frame["seed"]) == {0}
+
+
+def test_the_name_of_a_removed_experiment_means_none_of_its_runs(workspace: Workspace) -> None:
+    workspace.do(TRAINING)
+    workspace.do("evaluate mine --name later")
+    workspace.do("clean mine --yes")
+    assert mentions(workspace.do("run byol --set weights=mine", code=2).warnings, "mine")
+
+
 def test_a_table_of_the_paper_takes_a_run_with_any_seed(workspace: Workspace) -> None:
     workspace.do(f"{TRAINING} --first-seed 5")
     workspace.do("run 1a --encoder mine --name later")
