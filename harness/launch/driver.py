@@ -17,9 +17,9 @@ from harness.execution.context import RunContext
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.site import Site
-from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
+from harness.specs.base import EncoderSpec, find_encoder_key
 from harness.specs.datasets import dataset_facts
-from harness.specs.encoders import find_import_key, find_reference
+from harness.specs.encoders import find_backbone
 from harness.tracking.code_version import current_commit
 from harness.tracking.records import RunsFolder, write_spec
 
@@ -64,8 +64,9 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
         encoder = plan.specs.get(find_encoder_key(run.spec) or run.key)
         if not isinstance(encoder, EncoderSpec):
             continue
-        key = find_import_key(encoder)
-        if key and not find_reference(encoder) and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
+        backbone = find_backbone(encoder)
+        imported = backbone.imported if backbone else None
+        if imported and imported.is_imported and not shared_path_exists(runs.encoder_file(imported.weights_key)):
             remedy = "import the checkpoint again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: the imported encoder is not in {runs.path}; {remedy}")
 
