@@ -378,5 +378,6 @@ def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
         pictures.append(drawing.picture)
         return {"svg": b""}
 
+    importlib.import_module("harness.reporting.paper")  # if imported later, it would keep the replacement for good
     monkeypatch.setattr("harness.reporting.figures.drawing.render_drawing", collect)
     return pictures

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -9,16 +10,18 @@ from pathlib import Path
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import find_experiment, saved_names, table_ids
+from harness.config.experiment import find_experiment, saved_names
 from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
 from harness.core.errors import ConfigError
+from harness.core.files import read_file
 from harness.core.text import join_words
 from harness.launch.site import Site
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.latex import BIBLIOGRAPHY_FILE
 from harness.reporting.table_files import FORMATS, RENDERERS
-from harness.specs.base import Spec, find_encoder_key
+from harness.specs.base import Spec
 from harness.specs.encoders import find_reference
+from harness.specs.run_key import KEY_LENGTH
 from harness.study.job import list_queued_jobs, open_job
 from harness.study.report import UNSAVED_FOLDER, report_folder
 from harness.study.selection import select_request
@@ -26,14 +29,16 @@ from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
 from harness.tracking.records import Record, RunsFolder, read_spec
 from harness.tracking.run_index import index_file, list_keys, list_seeds, read_all_indexes
 
+DETAILS_SUFFIX = ".details.csv"
+_RUN_KEY = re.compile(rf"\b[0-9a-f]{{{KEY_LENGTH}}}\b")
 Owner = tuple[str, str]  # a profile and the name of an experiment
 
 
 class Usage:
     """Which runs each experiment uses with each profile.
 
-    An experiment uses the runs that it has ever started, and the runs that its report would show. A table of the
-    papers counts once it has been run, reported or submitted.
+    An experiment uses the runs that it has ever started, the runs in its written tables, and the runs that a new
+    report would show. A table of the papers counts only once it has been run or reported. A queued job is a user too.
     """
 
     def __init__(self, site: Site, profile: str) -> None:
@@ -45,13 +50,13 @@ class Usage:
     def names(self) -> list[str]:
         """Return the experiments that can be removed with this profile."""
         indexed = [name for profile, name in self._indexes if profile == self._profile]
-        return list(dict.fromkeys([*indexed, *saved_names()]))
+        return list(dict.fromkeys([*indexed, *saved_names(), *self._tables]))
 
     def list_runs(self, name: str) -> set[str]:
         """Return the runs of an experiment's present and earlier definitions, without the runs that it refers to."""
         owner = self._profile, name
         expansion = self._expand(owner)
-        return list_keys(self._indexes.get(owner, {})).union(expansion.runs() if expansion else ())
+        return self._list_recorded(owner).union(expansion.runs() if expansion else ())
 
     def find_other_users(self, keys: Collection[str], names: Collection[str]) -> dict[str, list[str]]:
         """Return the experiments besides `names` that use each of these runs; runs without one are left out."""
@@ -67,9 +72,9 @@ class Usage:
         runs = self._site.runs
         pretrainings = {key: record for key, record in runs.read_all(runs.keys()).items() if record.kind == "pretrain"}
         named = [(self._profile, name) for name in names]
-        own = _add_sources(set().union(*(self._uses[owner] for owner in named)), runs)
+        own = set().union(*(self._uses[owner] for owner in named))
         used = set().union(*(keys for owner, keys in self._uses.items() if owner not in named))
-        used = _add_sources(used | (pretrainings.keys() - own), runs)
+        used |= _add_sources(pretrainings.keys() - own, runs)
         return [record for key, record in pretrainings.items() if key in own - used]
 
     def explain_keeping(self, name: str) -> str:
@@ -103,18 +108,29 @@ class Usage:
 
     @cached_property
     def _uses(self) -> dict[Owner, set[str]]:
-        built = report_folder(self._profile)
-        reported = [f"table{table}" for table in table_ids() if (built / f"table{table}.csv").exists()]
-        owners = [*self._indexes, *((self._profile, name) for name in (*saved_names(), *reported))]
-        uses = {owner: list_keys(self._indexes.get(owner, {})) for owner in owners}
-        expansions = [*filter(None, map(self._expand, uses)), *(expansion for _, expansion in self._queued)]
-        for expansion in expansions:
-            used = uses.setdefault((expansion.profile, expansion.name), set())
-            for replicate in expansion.replicates:
-                used.update(replicate.keys)
-                if replicate.reference:
-                    used.add(replicate.reference.run)
-        return uses
+        uses = {}
+        for owner in {*self._indexes, *((self._profile, name) for name in self.names)}:
+            expansion = self._expand(owner)
+            uses[owner] = self._list_recorded(owner) | (_list_used_runs(expansion) if expansion else set())
+        for folder, expansion in self._queued:  # a job still runs if its experiment is removed
+            uses.setdefault((expansion.profile, f"the job {folder.name}"), set()).update(_list_used_runs(expansion))
+        return {owner: _add_sources(keys, self._site.runs) for owner, keys in uses.items()}
+
+    @cached_property
+    def _tables(self) -> dict[str, Path]:
+        """Return the file with the run keys of each table that has been written with this profile, by its name."""
+        files = [*report_folder(self._profile).glob(f"*{DETAILS_SUFFIX}")]
+        for variant in (self._profile, REPORT_FOLDER):
+            files += self._site.experiments.glob(f"*/{variant}/*{DETAILS_SUFFIX}")
+        return {file.name.removesuffix(DETAILS_SUFFIX): file for file in sorted(files)}
+
+    def _list_recorded(self, owner: Owner) -> set[str]:
+        """Return the runs in an experiment's index and in its written table."""
+        profile, name = owner
+        keys = list_keys(self._indexes.get(owner, {}))
+        if profile == self._profile and name in self._tables:
+            keys.update(_RUN_KEY.findall(read_file(self._tables[name]).decode(errors="replace")))
+        return keys
 
     @cached_property
     def _queued(self) -> list[tuple[Path, ExpandedTable]]:
@@ -134,18 +150,22 @@ class Usage:
             return None
 
 
+def _list_used_runs(expansion: ExpandedTable) -> set[str]:
+    references = [one.reference.run for one in expansion.replicates if one.reference]
+    return set(references).union(*(one.keys for one in expansion.replicates))
+
+
 def _add_sources(keys: Iterable[str], runs: RunsFolder) -> set[str]:
-    """Return these keys with those of the encoders that they evaluate or start from, directly or not."""
+    """Return these keys with those of the runs that they choose from, evaluate or start from, directly or not."""
     found = set(keys)
     waiting = list(found)
     while waiting:
         with suppress(FileNotFoundError, ConfigError):  # it has never started, or cannot be read
             spec: Spec = read_spec(runs, waiting.pop())
             reference = find_reference(spec)
-            source = reference.run if reference else find_encoder_key(spec)
-            if source and source not in found:
-                found.add(source)
-                waiting.append(source)
+            sources = {*getattr(spec, "needs", ()), *([reference.run] if reference else [])} - found
+            found |= sources
+            waiting += sources
     return found
 
 
@@ -165,6 +185,7 @@ def _name_report_files(name: str) -> list[str]:
     from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
 
     endings = [*RENDERERS, *(f"ours.{ending}" for ending in FORMATS), *IMAGE_FORMATS, "figure.tex", "html"]
-    change = name.partition("-")[2] if name.startswith("table") else name
-    stems = [name, *(f"figure{figure}-{change}" for figure in FIGURES)]
+    table, _, change = name.removeprefix("table").partition("-") if name.startswith("table") else ("", "", name)
+    figures = [figure.figure for figure in FIGURES.values() if not table or figure.table_ids()[0] == table]
+    stems = [name, *(f"figure{figure}-{change}" for figure in figures)]
     return [f"{stem}.{ending}" for stem in stems for ending in endings]

@@ -60,13 +60,33 @@ def test_experiments_that_are_named_together_lose_what_they_share(workspace: Wor
     assert list_runs(workspace) == pretrainings
 
 
-def test_a_table_that_was_only_reported_keeps_its_numbers(workspace: Workspace) -> None:
-    workspace.do("run byol --name mine")
-    workspace.do("report 5b")
-    before = workspace.show("5b").numbers
-    assert before
+@pytest.mark.parametrize(
+    ("training", "target", "options"),
+    [
+        ("byol", "5b", {}),
+        ("byol --seeds 4", "5b", {"seeds": 4}),
+        ("byol", "1a", {"encoder": "mine:byol"}),
+    ],
+)
+def test_a_table_that_was_only_reported_keeps_its_numbers(
+    workspace: Workspace, training: str, target: str, options: dict[str, object]
+) -> None:
+    workspace.do(f"run {training} --name mine")
+    workspace.do(f"report {target} {' '.join(f'--{name} {value}' for name, value in options.items())}")
+    keys = set(
+        workspace.show(target, **options).frame.query("state == 'done' and cell != 'untrained'")["evaluation_key"]
+    )
+    assert keys
     workspace.do("clean mine --yes")
-    assert workspace.show("5b").numbers == before
+    assert keys <= list_runs(workspace)
+
+
+def test_the_figures_of_another_table_stay(workspace: Workspace) -> None:
+    workspace.do("run 5a --set lr=0.1 --cell untrained --name table5a-low")
+    figure = workspace.root / "tables/built/laptop/figure3a-low.svg"
+    figure.touch()
+    workspace.do("clean table5a-low --yes")
+    assert figure.exists()
 
 
 @pytest.mark.parametrize("use", ["run byol --set weights=mine --name later", "evaluate mine@20 --name later"])
@@ -124,9 +144,11 @@ def test_the_definition_stays_while_its_job_is_queued(
 ) -> None:
     slurm = FakeSlurm(tmp_path / "slurm")
     monkeypatch.setenv("PATH", f"{slurm.folder}:{os.defpath}")
-    workspace.do("run byol --name mine --submit")
+    workspace.do("run byol --name mine")
+    runs = list_runs(workspace)
+    workspace.do("run mine --seeds 2 --submit")
     slurm.state("16\n17")
-    workspace.do("clean mine --yes")
+    assert not any(key in workspace.do("clean mine --yes").output for key in runs), "the job needs them"
     (slurm.folder / "squeue").rename(slurm.folder / "missing")
     workspace.do("clean mine --yes")
     assert list_experiments(workspace) == ["mine"]
