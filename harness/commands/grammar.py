@@ -73,7 +73,7 @@ class _AddSetting(Action):
         except yaml.YAMLError:
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
         value: object = values
-        if ":" in text:  # a range, or the address of a cell
+        if ":" in text and (self.dest == "set" or "," not in text):  # a range, or the address of a cell
             value = text
         elif self.dest == "set" and len(values) == 1:
             value = values[0]
