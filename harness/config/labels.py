@@ -191,6 +191,8 @@ def name_cells(
 
 def _name_cell_before_training(experiment: Experiment, cell: DeclaredCell) -> str:
     weights = cell.find_value(WEIGHTS)
+    if weights is None and WEIGHTS in cell.written and WEIGHTS not in cell.changes | cell.overrides:
+        weights = cell.written[WEIGHTS].value
     title = f"Before: {read_description(str(weights)).title}" if weights else UNTRAINED_TITLE
     return experiment.labels.get(cell.main_cell, title)
 
