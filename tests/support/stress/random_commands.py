@@ -23,6 +23,7 @@ from harness.config.cells import is_before_training
 from harness.study.report import Report
 from tests.support.stress.cheap_runs import DIVERGING_LR, CheapRuns
 from tests.support.stress.workspace import (
+    CODE_FILES,
     EDITABLE,
     IMAGES,
     METHOD,
@@ -55,15 +56,17 @@ has_experiments = precondition(lambda machine: machine.definitions)
 
 @dataclass(frozen=True)
 class Definition:
-    """The command that has defined an experiment, without the options that change no number.
+    """The command that has defined an experiment.
 
     Attributes:
+        words: the command without `options`, which choose seeds and snapshots but change no number.
         source: the experiment whose encoder the command evaluates or continues, if any.
         source_keys: the pretraining runs of that experiment, and of its sources, when the command was given.
 
     """
 
     words: tuple[str, ...]
+    options: Sequence[str]
     source: str = ""
     source_keys: frozenset[str] = frozenset()
 
@@ -115,7 +118,8 @@ class RandomCommands(RuleBasedStateMachine):
     @rule()
     def edit(self) -> None:
         """Edit a file or undo its edit, and sometimes follow the advice to repeat runs."""
-        file = self.random.choice(EDITABLE)
+        commands = " ".join(word for definition in self.definitions.values() for word in definition.words)
+        file = self.random.choice([file for file in EDITABLE if file in CODE_FILES or file in commands])
         with self._check_step():
             self.versions[file] = 1 - self.versions[file]
             write_version(file, self.versions[file])
@@ -166,10 +170,7 @@ class RandomCommands(RuleBasedStateMachine):
 
     def repeat_command(self, name: str, interrupts: bool = True) -> Answer:
         definition = self.definitions[name]
-        source = definition.source if definition.source in self.definitions else ""
-        if source != definition.source:  # its name no longer means anything
-            return Answer(2, "", "")
-        return self._define(name, definition.words, REDO, source, interrupts)
+        return self._define(name, definition.words, definition.options, definition.source, interrupts, redo=True)
 
     def add_seeds(self, name: str) -> None:
         with self._check_step([name]):
@@ -315,13 +316,19 @@ class RandomCommands(RuleBasedStateMachine):
     # The model
 
     def _define(
-        self, name: str, words: tuple[str, ...], options: Sequence[str], source: str = "", interrupts: bool = True
+        self,
+        name: str,
+        words: tuple[str, ...],
+        options: Sequence[str],
+        source: str = "",
+        interrupts: bool = True,
+        redo: bool = False,
     ) -> Answer:
-        definition = Definition(words, source, self._list_keys(source) if source else frozenset())
-        with self._check_step([name, *self._list_warned()] if options == REDO else [name]):
-            answer = self._run(*words, *options, interrupts=interrupts)
+        keys = self._list_keys(source) if source in self.definitions else frozenset()
+        with self._check_step([name, *self._list_warned()] if redo else [name]):
+            answer = self._run(*words, *options, *(REDO if redo else ()), interrupts=interrupts)
             if answer.code != 2:
-                self.definitions[name] = definition
+                self.definitions[name] = Definition(words, options, source, keys)
         return answer
 
     def _name_in_command(self, name: str) -> Sequence[str]:
