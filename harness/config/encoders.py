@@ -97,10 +97,10 @@ def find_image_size(spec: ImportedEncoderSpec) -> int | None:
     return sizes.pop() if len(sizes) == 1 else None
 
 
-def list_finished_seeds(encoders: Iterable[str]) -> list[int]:
-    """Return the seeds of the runs to which any of these encoders refers."""
+def count_finished_seeds(encoders: Iterable[str]) -> int:
+    """Return the largest number of runs to which one of these encoders refers."""
     known = set(encoders).intersection(experiment_file_names("imported"))  # any other gets its error with a line
-    return sorted({seed for name in known for seed in read_description(name).runs})
+    return max((len(read_description(name).runs) for name in known), default=0)
 
 
 def check_name(name: str) -> None:

@@ -199,7 +199,7 @@ def _expand_cell(
         remedy = "leave out seeds_of, or name another evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
     earlier_keys = set()
-    for seed, seeded, evaluation_seed in _assign_seeds(encoder, seeds[: cell.seeds], experiment):
+    for position, (seed, seeded, evaluation_seed) in enumerate(_assign_seeds(encoder, seeds[: cell.seeds], experiment)):
         key = find_subject_key(seeded)
         final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
@@ -215,6 +215,7 @@ def _expand_cell(
             table=experiment.id,
             cell=cell.name,
             seed=seed,
+            position=position,
             encoder=seeded,
             encoder_key=key,
             evaluation=final_run,
@@ -229,24 +230,28 @@ def _expand_cell(
         )
 
 
-def _assign_seeds(
-    encoder: CellEncoder, seeds: Sequence[int], experiment: Experiment
-) -> list[tuple[int, EncoderSpec, int]]:
-    """Return each seed of a cell with its encoder, and with the seed of its evaluation.
+class _Seed(NamedTuple):
+    """One seed of a cell: its number, its encoder, and the seed of its evaluation."""
 
-    A cell that refers to our runs has only the seeds that these runs have. If the experiment's seeds are different, as
-    for a run with seed 5 in a table of the papers, the runs are used in order.
+    number: int
+    encoder: EncoderSpec
+    of_evaluation: int
+
+
+def _assign_seeds(encoder: CellEncoder, seeds: Sequence[int], experiment: Experiment) -> list[_Seed]:
+    """Return a cell's seed for each seed of the experiment.
+
+    A cell that refers to our runs may have fewer seeds. They keep their numbers, by which differences are paired.
     """
     spec = encoder.spec
     if experiment.seeds_of == "evaluation" or (isinstance(spec, ImportedEncoderSpec) and not encoder.runs):
-        return [(seed, spec.with_seed(0), seed) for seed in seeds]
+        return [_Seed(seed, spec.with_seed(0), seed) for seed in seeds]
     if not encoder.runs:
-        return [(seed, spec.with_seed(seed), 0) for seed in seeds]
-    references = {seed: replace_settings(spec, run=key) for seed, key in encoder.runs.items()}
-    shared = [seed for seed in seeds if seed in references]
-    if seeds[0] in shared or (shared and not experiment.table):  # a profile may keep only a table's first seed
-        return [(seed, references[seed], 0) for seed in shared]
-    return [(seed, reference, seed) for seed, reference in zip(seeds, references.values(), strict=False)]
+        return [_Seed(seed, spec.with_seed(seed), 0) for seed in seeds]
+    requested = experiment.select_seeds(experiment.seed_count)
+    finished = [seed for seed in encoder.runs if seed >= requested[0]] or list(encoder.runs)
+    count = min(len(seeds), len(requested))
+    return [_Seed(seed, replace_settings(spec, run=encoder.runs[seed]), 0) for seed in finished[:count]]
 
 
 def _training_as_evaluation(encoder: EncoderSpec, cell: DeclaredCell) -> RunSpec:

@@ -49,6 +49,7 @@ class CellReplicate:
 
     Attributes:
         seed: the seed of the encoder, or the seed of the evaluation in a table with `seeds_of: evaluation`.
+        position: 0 for the cell's first seed, 1 for its second seed, and so on.
         evaluation: the evaluation run, or the pretraining run if the cell only shows training metrics.
         evaluation_config: the evaluation settings without the encoder's run key; None if there is no evaluation.
         replaced: the settings of encoder and evaluation that differ from the published protocol.
@@ -63,6 +64,7 @@ class CellReplicate:
     table: str
     cell: str
     seed: int
+    position: int
     encoder: EncoderSpec
     encoder_key: str
     evaluation: RunSpec
@@ -273,9 +275,8 @@ class ExpandedTable:
 
     def with_first_seeds(self, count: int) -> ExpandedTable:
         """Return the table restricted to its first `count` seeds."""
-        seeds = self.seeds[:count]
-        replicates = tuple(replicate for replicate in self.replicates if replicate.seed in seeds)
-        return replace(self, seeds=seeds, replicates=replicates)
+        replicates = tuple(replicate for replicate in self.replicates if replicate.position < count)
+        return replace(self, seeds=self.seeds[:count], replicates=replicates)
 
     def encoders(self) -> dict[str, EncoderSpec]:
         return {replicate.encoder_key: replicate.encoder for replicate in self.replicates}

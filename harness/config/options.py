@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
-from harness.config.encoders import list_finished_seeds
+from harness.config.encoders import count_finished_seeds
 from harness.config.experiment import (
     CUSTOM_DATA_EVALUATION,
     DEFAULT_EVALUATION,
@@ -146,10 +146,8 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
             target = replace(target, methods=target.trained_methods)
     experiment = target.extend(changes, origins)
     experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
-    only_evaluates = not (experiment.table or experiment.cells or experiment.trained_methods or experiment.search)
-    if only_evaluates and "encoders" in changes and first_seed is None:
-        finished = list_finished_seeds(experiment.encoders)[: count and max(count, len(target.seeds))]
-        experiment = replace(experiment, seeds=tuple(finished) or experiment.seeds)
+    if "encoders" in changes and count is None and first_seed is None:
+        experiment = use_finished_seeds(experiment)
     if search := experiment.search:
         parse_search_space(search.over)
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
@@ -164,6 +162,14 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         experiment = replace(experiment, name=changes.get("name") or name, is_modified=True)
         check_experiment_name(experiment, target.name if target.was_saved else "")
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
+
+
+def use_finished_seeds(experiment: Experiment) -> Experiment:
+    """Give an experiment that only evaluates our runs as many seeds as these runs have."""
+    if experiment.table or experiment.cells or experiment.trained_methods or experiment.search:
+        return experiment
+    count = max(len(experiment.seeds), count_finished_seeds(experiment.encoders))
+    return replace(experiment, seeds=experiment.select_seeds(count))
 
 
 def choose_probe(experiment: Experiment) -> Experiment:

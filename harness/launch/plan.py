@@ -259,7 +259,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
             changed_files=changed_files,
             row_name=expansion.row_names.get(first.cell, ""),
             paper_name=expansion.paper_names.get(first.cell, ""),
-            seed_position=min(table.seeds.index(one.seed) for table, one in uses[key]),
+            seed_position=min(one.position for _, one in uses[key]),
             swept=tuple(expansion.declared[first.cell].combination.items()),
             rivals=rivals,
             only_rescores=status == OUTDATED and record is not None,

@@ -39,8 +39,8 @@ def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
 def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) -> ExpandedTable:
     """Keep the first `count` seeds, plus the following seeds that have been run for every cell."""
     requested = expansion.with_cells(list_requested_cells(expansion))
-    for seed in expansion.seeds[count:]:
-        states = [results.seed_state(one) for one in requested.replicates if one.seed == seed]
+    while count < len(expansion.seeds):
+        states = [results.seed_state(one) for one in requested.replicates if one.position == count]
         if not states or "pending" in states:
             break
         count += 1

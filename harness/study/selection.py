@@ -40,6 +40,7 @@ from harness.config.options import (
     modify_experiment,
     parse_options,
     to_plain,
+    use_finished_seeds,
     use_full_names,
 )
 from harness.config.profile import read_profile
@@ -405,7 +406,8 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
     if not experiment.files:  # an earlier definition of a saved experiment, whose inputs are already imported
         return experiment
     imported = importer.import_inputs(asdict(replace(experiment, origins={})))
-    return choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
+    experiment = choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
+    return experiment if "seeds" in experiment.origins else use_finished_seeds(experiment)
 
 
 def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
@@ -542,16 +544,22 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
 
 
 def _check_source_seeds(expansion: ExpandedTable) -> None:
-    """Raise ConfigError if the user asks for more seeds than an evaluated run has, and no method could use them."""
+    """Raise ConfigError if the user asks for seeds that an evaluated run lacks, and that no method could use."""
     experiment = expansion.experiment
-    if experiment.trained_methods or experiment.seeds_of == "evaluation":
+    is_test_of_search = bool(experiment.row_combinations)  # the search has chosen its seeds
+    if experiment.trained_methods or experiment.seeds_of == "evaluation" or is_test_of_search:
         return
-    wanted = experiment.seed_count or (len(experiment.seeds) if experiment.files and not experiment.table else 0)
+    first = experiment.seeds[0]
+    is_stated = experiment.files and "seeds" in experiment.origins and not experiment.table
+    wanted = experiment.seed_count or (len(experiment.seeds) if is_stated else 1)
     for described in map(read_description, experiment.encoders):
-        if 0 < len(described.runs) < wanted:
-            problem = f"{described.title} has only {pluralize(len(described.runs), 'finished seed')}, not {wanted}"
+        usable = [seed for seed in described.runs if seed >= first]
+        if described.runs and len(usable) < wanted:
+            problem = f"{described.title} has only {pluralize(len(usable), 'finished seed')}"
+            if first:
+                problem += f" from seed {first} on"
             remedy = f"train more seeds with `harness run`, and then name {described.title} again"
-            raise ConfigError(problem, remedy)
+            raise ConfigError(f"{problem}, not {wanted}", remedy)
 
 
 def _check_batches(expansion: ExpandedTable) -> None:

@@ -55,6 +55,29 @@ def test_evaluate_uses_the_finished_seeds_and_never_pretrains(workspace: Workspa
     assert "import" not in (workspace.home / "experiments/later/laptop/later.notes.md").read_text()
 
 
+def test_runs_with_different_seeds_keep_them_and_are_not_paired(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --seeds 2")
+    workspace.do("run byol --name five --first-seed 5 --seeds 2")
+    workspace.do("evaluate mine five --seeds 2 --baseline mine --name later")
+    for options in ({}, {"seeds": 2}):
+        frame = workspace.show("later", **options).frame.query(f"cell == 'five' and metric == '{TOP1}'")
+        assert dict(zip(frame["seed"], frame["value"], strict=True)) == read_values(workspace, "five", "byol")
+        assert frame["seed_difference"].isna().all()
+    for options in ("--seed 7", "--seed 1 --seeds 2"):
+        workspace.do(f"evaluate mine {options}", code=2)
+
+
+def test_files_and_grids_refer_to_runs_like_options(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --seeds 2")
+    Path("later.yaml").write_text("encoders: [mine]\n")
+    workspace.do("run later.yaml")
+    assert read_values(workspace, "later", "mine") == read_values(workspace, "mine", "byol")
+    Path("further.yaml").write_text("extends: byol\nweights: mine@20\n")
+    assert mentions(workspace.do("run further.yaml").output, "Before: mine@20")
+    workspace.do("run byol --grid weights=mine:byol,mine:byol@20")
+    workspace.do("run byol --set backbone=mine")
+
+
 def test_fewer_seeds_are_saved_with_the_evaluation(workspace: Workspace) -> None:
     workspace.do(f"{TRAINING} --seeds 2")
     workspace.do("evaluate mine --evaluate knn --seeds 1 --name later")

@@ -28,7 +28,7 @@ def bench(cheap_runs: CheapRuns, tmp_path: Path, data: Path) -> Iterator[Bench]:
 def test_a_few_random_commands_keep_the_rules(bench: Bench) -> None:
     """Take each kind of step, because Hypothesis's first sequences would repeat one kind."""
     machine = RandomCommands(bench)
-    machine.begin(seed=0)
+    machine.begin(seed=8)
     for step in (machine.edit, machine.remove, machine.look, machine.repeat, machine.define, machine.remove):
         step()
 
