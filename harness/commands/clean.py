@@ -97,7 +97,7 @@ def clean(
     if restore:
         restored = restore_runs(site.runs, _find_named(restore, usage, profile, site).runs)
         if not restored:
-            problem = "nothing to restore: no finished run is retired, or the run has already been repeated"
+            problem = "nothing to restore: no run is retired, or the run has already been repeated"
             raise ConfigError(f"{' '.join(restore)}: {problem}")
         return _announce("restored", restored, site)
     named = _find_named(names, usage, profile, site)

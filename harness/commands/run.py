@@ -28,7 +28,9 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--dry-run", action="store_true", help="only print the runs and their cost, as `plan` does")
-    parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
+    parser.add_argument(
+        "--redo-changed", action="store_true", help="repeat runs from the start if their code has changed"
+    )
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
     parser.add_argument("--job", type=Path, metavar="FOLDER", help="run a job saved by --submit")
     add_submit_arguments(parser, Submission(check_job))

@@ -152,7 +152,7 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
 
 
 def warn_of_changed_code(runs: Sequence[NeededRun]) -> None:
-    """Warn about finished runs whose code has changed since, and list the changed files."""
+    """Warn about finished or interrupted runs whose code has changed since, and list the changed files."""
     changed = [run for run in runs if run.changed_files]
     if changed:
         files = name_files(chain.from_iterable(run.changed_files for run in changed))

@@ -46,7 +46,7 @@ class NeededRun:
     """A run that some tables need.
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
-    changed_files: for a finished run, the source files that have changed since it ran.
+    changed_files: for a run that has begun and is not running, the source files that have changed since it ran.
     row_name: the display name of the first cell if it belongs to a sweep or a custom row, such as `τ base 0.9`.
     paper_name: the name of the first cell in its paper, if any.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
@@ -247,7 +247,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
         rivals = names.pop() if len(names) == 1 else ""  # a run that is also needed elsewhere is never stopped early
         status, record = reader.read(key, spec, rivals)
         changed_files: tuple[str, ...] = ()
-        if record is not None and status in FINISHED_STATES:
+        if record is not None and status in (*FINISHED_STATES, "interrupted", "failed"):  # these two would resume
             changed_files = find_changed_files(record, specs, runs)
         expansion, first = uses[key][0]
         run = NeededRun(

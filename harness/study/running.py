@@ -297,7 +297,7 @@ def _has_packages(sha256: str) -> bool:
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
     """Print the cost of repeating runs whose code has changed; if confirmed, retire them and return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
-    again = [run for run in plan.runs if run.finished and changed & {run.key, *run.needs}]
+    again = [run for run in plan.runs if run.key in changed or (run.finished and changed.intersection(run.needs))]
     if not again:
         return set()
     refuse_unusable_sources([*plan.missing, *again], site)

@@ -315,7 +315,7 @@ class Study:
         Args:
             debug: run in this process instead of on Ray, so that `print` and `breakpoint` work. Unnamed experiments
                 are not saved in this mode.
-            redo_changed: whether to repeat finished runs whose code has changed, or a callback that decides after
+            redo_changed: whether to repeat the runs whose code has changed, or a callback that decides after
                 the cost has been printed.
 
         """

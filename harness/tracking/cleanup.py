@@ -32,7 +32,7 @@ from harness.tracking.records import (
     read_record_file,
 )
 
-FINISHED_FILE = "before_retirement.json"  # in the attempt's folder; the final record from before it was retired
+FINISHED_FILE = "before_retirement.json"  # in the attempt's folder; the record from before it was retired
 WRITE_REMEDY = "run this command from an account and a machine with write access"
 
 
@@ -49,7 +49,7 @@ def retire_runs(runs: RunsFolder, keys: Collection[str], reason: str) -> list[Re
     with _explain_write_error(runs):
         _refuse_busy_runs(runs, chosen)
         for record in chosen:
-            if record.state in FINISHED_STATES:
+            if record.state != "retired":
                 write_json(runs.attempt_folder(record.key) / FINISHED_FILE, add_checksum(record))
         for record in retired:
             _delete_features(runs, record)
@@ -82,7 +82,7 @@ def restore_runs(runs: RunsFolder, keys: Collection[str]) -> list[Record]:
 
 
 class _Retirement(NamedTuple):
-    """An attempt that was retired, and the record with which it had finished."""
+    """An attempt that was retired, and its record from before."""
 
     attempt: Path
     finished: Record
@@ -90,7 +90,7 @@ class _Retirement(NamedTuple):
 
 
 def _find_retirements(runs: RunsFolder) -> list[_Retirement]:
-    """Return the last retirement of each run that has not finished again since."""
+    """Return the last retirement of each run that has not finished again since; one with a result is preferred."""
     last: dict[str, _Retirement] = {}
     for key, present in runs.read_all(runs.keys()).items():
         if present.state in FINISHED_STATES:
@@ -101,7 +101,8 @@ def _find_retirements(runs: RunsFolder) -> list[_Retirement]:
             if finished is None:
                 continue
             retired = read_record_file(attempt / RECORD_FILE)
-            if retired is not None:
+            has_result = key in last and last[key].finished.state in FINISHED_STATES
+            if retired is not None and (finished.state in FINISHED_STATES or not has_result):
                 last[key] = _Retirement(attempt, finished, retired.is_retired_alone)
     return list(last.values())
 

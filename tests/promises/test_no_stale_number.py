@@ -15,6 +15,8 @@ from tests.support.checkout import Checkout
 from tests.support.foreign_encoders import PYTHON_ENCODER
 from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_plan, run_here, write_jpeg_digits
+from tests.support.stress.cheap_runs import TRAINING_CODE, CheapRuns
+from tests.support.stress.workspace import Workspace, write_version
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
@@ -144,6 +146,28 @@ def test_an_edit_to_our_arithmetic_is_named(tmp_path: Path, monkeypatch: pytest.
     assert "lars.py" in reported.stdout + reported.stderr
     assert "table5b:byol" in reported.stdout + reported.stderr
     assert "schedules.py" not in reported.stdout + reported.stderr
+
+
+@pytest.mark.slow
+def test_redo_changed_does_not_resume_the_checkpoint_of_old_code(workspace: Workspace, cheap_runs: CheapRuns) -> None:
+    cheap_runs.interrupt_at = 1
+    workspace.do("run byol --name mine", code=130)
+    cheap_runs.interrupt_at = None
+    write_version(TRAINING_CODE, 1)
+    assert TRAINING_CODE in workspace.do("plan mine").warnings
+    workspace.do("run mine --redo-changed --yes")
+    assert not workspace.show("mine").warnings
+
+
+@pytest.mark.slow
+def test_a_retired_checkpoint_can_be_restored(workspace: Workspace, cheap_runs: CheapRuns) -> None:
+    cheap_runs.interrupt_at = 1
+    workspace.do("run byol --evaluate none --name mine", code=130)
+    cheap_runs.interrupt_at = None
+    (key,) = set(workspace.show("mine").frame["encoder_key"])
+    for command in (f"clean --retire {key} --reason wrong", "clean --restore mine", "run mine"):
+        workspace.do(command)
+    assert cheap_runs.work == 2, "each half of the run is trained once"
 
 
 @pytest.mark.slow
