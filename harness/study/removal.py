@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property, partial
 from pathlib import Path
 
 from harness.config.expand import expand_experiment
@@ -19,7 +19,7 @@ from harness.launch.site import Site
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.latex import BIBLIOGRAPHY_FILE
 from harness.reporting.table_files import FORMATS, RENDERERS
-from harness.specs.base import Spec
+from harness.specs.base import RunSpec, Spec
 from harness.specs.encoders import find_reference
 from harness.specs.run_key import KEY_LENGTH
 from harness.study.job import list_queued_jobs, open_job
@@ -45,6 +45,7 @@ class Usage:
         self._site = site
         self._profile = profile
         self._indexes = read_all_indexes(site.home)
+        self._read_sources = cache(partial(_read_sources, site.runs))  # many tables share a run
 
     @property
     def names(self) -> list[str]:
@@ -74,8 +75,8 @@ class Usage:
         named = [(self._profile, name) for name in names]
         own = set().union(*(self._uses[owner] for owner in named))
         used = set().union(*(keys for owner, keys in self._uses.items() if owner not in named))
-        used |= _add_sources(pretrainings.keys() - own, runs)
-        return [record for key, record in pretrainings.items() if key in own - used]
+        unused = own - used - self._add_sources(pretrainings.keys() - own)
+        return [record for key, record in pretrainings.items() if key in unused]
 
     def explain_keeping(self, name: str) -> str:
         """Return why the saved definition of an experiment must stay, or "" if it can be removed."""
@@ -114,7 +115,7 @@ class Usage:
             uses[owner] = self._list_recorded(owner) | (_list_used_runs(expansion) if expansion else set())
         for folder, expansion in self._queued:  # a job still runs if its experiment is removed
             uses.setdefault((expansion.profile, f"the job {folder.name}"), set()).update(_list_used_runs(expansion))
-        return {owner: _add_sources(keys, self._site.runs) for owner, keys in uses.items()}
+        return {owner: self._add_sources(keys) for owner, keys in uses.items()}
 
     @cached_property
     def _tables(self) -> dict[str, Path]:
@@ -140,6 +141,16 @@ class Usage:
                 queued += [(folder, one) for one in select_request(job.request, job.profile).expansions]
         return queued
 
+    def _add_sources(self, keys: Iterable[str]) -> set[str]:
+        """Return these runs with all runs that they need, directly or not."""
+        found = set(keys)
+        waiting = list(found)
+        while waiting:
+            sources = self._read_sources(waiting.pop()) - found
+            found |= sources
+            waiting += sources
+        return found
+
     def _expand(self, owner: Owner) -> ExpandedTable | None:
         profile, name = owner
         try:
@@ -155,25 +166,24 @@ def _list_used_runs(expansion: ExpandedTable) -> set[str]:
     return set(references).union(*(one.keys for one in expansion.replicates))
 
 
-def _add_sources(keys: Iterable[str], runs: RunsFolder) -> set[str]:
-    """Return these keys with those of the runs that they choose from, evaluate or start from, directly or not."""
-    found = set(keys)
-    waiting = list(found)
-    while waiting:
-        with suppress(FileNotFoundError, ConfigError):  # it has never started, or cannot be read
-            spec: Spec = read_spec(runs, waiting.pop())
-            reference = find_reference(spec)
-            sources = {*getattr(spec, "needs", ()), *([reference.run] if reference else [])} - found
-            found |= sources
-            waiting += sources
-    return found
+def _read_sources(runs: RunsFolder, key: str) -> set[str]:
+    """Return the runs that a run chooses from, evaluates or starts from."""
+    try:
+        spec: Spec = read_spec(runs, key)
+    except (FileNotFoundError, ConfigError):  # it has never started, or cannot be read
+        return set()
+    sources = set(spec.needs if isinstance(spec, RunSpec) else ())
+    if reference := find_reference(spec):
+        sources.add(reference.run)
+    return sources
 
 
 def _list_pdf_files(name: str, profile: str) -> Iterator[Garbage]:
     """Yield what `report NAME --pdf` has written."""
     from harness.reporting.paper import GENERATED_FILES  # noqa: PLC0415  # imports matplotlib
 
-    for folder in (report_folder(profile) / f"paper-{name}{ending}" for ending in ("", "-two-columns")):
+    for ending in ("", "-two-columns"):
+        folder = report_folder(profile) / f"paper-{name}{ending}"
         files = {
             file for pattern in (*GENERATED_FILES, "paper.tex", BIBLIOGRAPHY_FILE) for file in folder.glob(pattern)
         }

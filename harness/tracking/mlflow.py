@@ -357,7 +357,8 @@ class Mlflow:
                 continue
             encoder = run.data.params.get("encoder_key")
             sources = tuple(record for record in records if record.kind == "pretrain" and record.key != encoder)
-            for record in (one for one in records if one not in sources):
+            own = [record for record in records if record not in sources]
+            for record in own:
                 names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
                 read_curve = partial(self._read_curve, run.info.run_id, names)
                 is_outdated = record.key in run.data.tags.get(OUTDATED_TAG, "").split()
