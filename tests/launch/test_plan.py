@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.plan import describe_tables
-from harness.config.expand import expand_table
+from harness.config.expand import expand_experiment, expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import read_table, table_ids
 from harness.core.from_dict import from_dict
@@ -144,8 +144,8 @@ def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Plannin
 
 def test_runs_go_seed_by_seed(planned: Planning) -> None:
     """Check that the place of a seed in its table counts, and that the first encoders are probed at once."""
-    table = expand_table("5b", "imagenet", seeds=2).with_cells(("byol", "simclr"))
-    plan = planned(replace(table, seeds=(1, 0), replicates=table.replicates[::-1]))
+    table = expand_experiment(replace(read_table("5b"), seeds=(1, 0)), "imagenet")
+    plan = planned(table.with_cells(("byol", "simclr")))
     assert [run.seed for run in plan.runs] == [1] * 4 + [0] * 4
     assert [run.kind for run in plan.runs] == ["pretrain", "linear"] * 2 + ["pretrain"] * 2 + ["linear"] * 2
 
