@@ -9,7 +9,6 @@ from typing import Any
 from harness.config.cells import BEST_CELL, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import lower_heading, title_row, title_settings
-from harness.core.errors import ConfigError
 from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
 from harness.tracking.results import Results
@@ -21,11 +20,11 @@ def require_validation_scores(expansion: ExpandedTable, cells: Collection[str], 
         config = replicate.evaluation_config
         if config is None or replicate.cell not in cells or replicate.validation_metric:
             continue
-        problem = f"{expansion.name}: {replicate.test_metric} has no validation score to choose {choice}"
+        problem = f"{replicate.test_metric} has no validation score to choose {choice}"
         if config.has_validation:
             problem += f", because it trains on {replicate.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"
-        raise ConfigError(problem, remedy)
+        raise expansion.experiment.error("evaluate", f"{problem}; {remedy}")
 
 
 def list_rivals(expansion: ExpandedTable) -> dict[str, list[str]]:
