@@ -259,10 +259,9 @@ def _is_named_after_experiment(name: str) -> bool:
 
 
 def _has_form_of_run(reference: str) -> bool:
-    if snapshot := _SNAPSHOT.fullmatch(reference):
-        reference = snapshot[1]
-    is_cell = ":" in reference and "/" not in reference
-    return is_cell or reference in saved_names() or bool(_RUN_KEY.fullmatch(reference))
+    address, _ = split_epoch(reference)
+    is_cell = ":" in address and "/" not in address
+    return is_cell or address in saved_names() or bool(_RUN_KEY.fullmatch(address))
 
 
 def find_named_run(reference: str, profile: str) -> str:
