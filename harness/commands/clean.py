@@ -115,7 +115,7 @@ def clean(
 
 @dataclass
 class _Named:
-    """What the user has named.
+    """Holds the experiments and runs that the user has named.
 
     Attributes:
         experiments: the experiments that are named as a whole.

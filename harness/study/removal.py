@@ -35,7 +35,7 @@ Owner = tuple[str, str]  # a profile and the name of an experiment
 
 
 class Usage:
-    """Which runs each experiment uses with each profile.
+    """Finds the runs that each experiment uses with each profile.
 
     An experiment uses the runs that it has ever started, the runs in its written tables, and the runs that a new
     report would show. A table of the papers counts only once it has been run or reported. A queued job is a user too.

@@ -73,7 +73,7 @@ class Definition:
 
 @dataclass
 class Bench:
-    """What all sequences share: a folder, the prepared digits, the true numbers so far, and the count of commands."""
+    """Holds what all sequences share: a folder, the prepared digits, the true numbers, and the count of commands."""
 
     folder: Path
     digits: Path
