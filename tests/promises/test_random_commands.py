@@ -30,7 +30,8 @@ def test_a_few_random_commands_keep_the_rules(bench: Bench) -> None:
     machine = RandomCommands(bench)
     machine.begin(seed=8)
     for step in (machine.edit, machine.remove, machine.look, machine.repeat, machine.define, machine.remove):
-        step()
+        step()  # each step asserts the rules
+    assert bench.truths, "no number was compared with that of a new results directory"
 
 
 @pytest.mark.soak
