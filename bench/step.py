@@ -48,7 +48,7 @@ from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain_spec
 
 if TYPE_CHECKING:
-    from harness.launch.machines import Machine
+    from harness.planning.machines import Machine
 
 # for each encoder: the image size, and the hidden and output widths of projector and predictor
 NETWORK_SIZES = {
@@ -183,8 +183,8 @@ def draw_noise_views(spec: PretrainSpec, device: torch.device) -> tuple[Tensor, 
 def predict_limits(spec: PretrainSpec, device: torch.device) -> dict[str, float | None]:
     """Return the memory that a step needs, and the images/s that the device allows; None if unknown."""
     try:
-        from harness.launch.cost import read_network_costs  # noqa: PLC0415
-        from harness.launch.machines import find_machine, find_machine_name  # noqa: PLC0415  # imports PyYAML
+        from harness.planning.cost import read_network_costs  # noqa: PLC0415
+        from harness.planning.machines import find_machine, find_machine_name  # noqa: PLC0415  # imports PyYAML
     except ModuleNotFoundError as error:
         print(f"bench/step.py: predictions are left out: {error}", file=sys.stderr)
         return {"memory_gb": None, "roofline_images_per_s": None}

@@ -43,9 +43,9 @@ from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand_table
-from harness.launch.cost import host_update_s, read_network_costs
-from harness.launch.machines import Machine, find_machine
 from harness.models.resnet import ResNet
+from harness.planning.cost import host_update_s, read_network_costs
+from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks

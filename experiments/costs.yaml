@@ -1,4 +1,4 @@
-# Precomputed output of harness/launch/cost_counter.py for the networks in the papers' tables, so that planning does not
+# Precomputed output of harness/planning/cost_counter.py for the networks in the papers' tables, so that planning does not
 # import torch. A test checks every entry. Other encoders and image sizes are counted on first use and cached in
 # HARNESS_HOME/costs. `EncoderCost` and `DenseNetworkCost` in harness/specs/costs.py explain the numbers, which are per
 # image and the same for batch norm and group norm.

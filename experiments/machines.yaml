@@ -7,7 +7,7 @@
 # fp16 is listed only for GPUs that have tensor cores but no bfloat16. The peaks of GeForce cards assume float32
 # accumulation, which torch uses.
 # The entries from t4 on agree with published copies of the data sheets; their names were not checked on a device.
-# harness/launch/machines.py predicts speeds from these figures, until runs have measured them.
+# harness/planning/machines.py predicts speeds from these figures, until runs have measured them.
 machines:
   cpu:  {device: CPU core, reported: [cpu], peak_tflops: {float32: 0.096}}
   v100:

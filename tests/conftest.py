@@ -27,10 +27,10 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import active_run
 from harness.execution.context import RunContext
-from harness.launch.cost import MachineSpeeds
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, make_plan
-from harness.launch.site import Site
+from harness.planning.cost import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, make_plan
+from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
@@ -167,8 +167,8 @@ def _no_pauses_between_reads() -> Iterator[None]:
 @pytest.fixture(scope="session", autouse=True)
 def _same_plans_on_every_machine() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("harness.launch.machines.CPU_INFO", Path(os.devnull))
-        patch.setattr("harness.launch.estimate.find_spec", lambda _name: True)
+        patch.setattr("harness.planning.machines.CPU_INFO", Path(os.devnull))
+        patch.setattr("harness.planning.estimate.find_spec", lambda _name: True)
         yield
 
 

@@ -26,8 +26,8 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
-from harness.launch.plan import Plan
 from harness.methods.catalogue import build_method
+from harness.planning.plan import Plan
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import LastState, save_last_state

@@ -13,7 +13,7 @@ from harness.commands.output import confirm, print_table, text_table
 from harness.config.experiment import saved_names
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, join_words, pluralize, print_line, print_notice
-from harness.launch.site import Site, read_site
+from harness.planning.site import Site, read_site
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.removal import Usage
 from harness.study.sync import open_mlflow, sync_home

@@ -18,7 +18,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import trust_output_root
 from harness.core.text import mask_secrets, print_line, print_notice, shorten_hashes
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.specs.meanings import list_settings
 from harness.study.inputs import Importer
 

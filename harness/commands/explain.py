@@ -8,7 +8,7 @@ from dataclasses import asdict
 from harness.commands.arguments import add_json, add_run_address
 from harness.commands.output import print_json, print_lines
 from harness.core.text import print_notice
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
 from harness.study.references import is_run_outdated, resolve_cell, resolve_run_key
 from harness.tracking.inputs import OUTDATED, InputCheck

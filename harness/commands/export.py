@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.commands.arguments import add_profile
 from harness.core.text import pluralize, print_line
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.study.references import (
     ENCODER_HELP,
     address_with_seed,

@@ -18,7 +18,7 @@ from pathlib import Path
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
 from harness.core.text import mask_secrets, pluralize, print_line, print_notice
-from harness.launch.site import Site, read_site
+from harness.planning.site import Site, read_site
 from harness.study.sync import open_mlflow, sync_home
 from harness.tracking.results import TrackingError
 from harness.tracking.run_index import read_all_indexes

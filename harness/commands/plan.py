@@ -13,11 +13,10 @@ from harness.commands.output import print_json, print_lines, print_table, text_t
 from harness.config.experiment import format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
-from harness.launch.estimate import Estimate, advise_on_toy_data, count_finished, expected_speeds, format_hours
-from harness.launch.gpus import find_fewest_gpus
-from harness.launch.plan import Plan, PlannedRun, total_device_hours
-from harness.launch.progress import run_title
-from harness.launch.simulation import kept_disk_bytes
+from harness.planning.estimate import Estimate, advise_on_toy_data, count_finished, expected_speeds, format_hours
+from harness.planning.gpus import find_fewest_gpus
+from harness.planning.plan import Plan, PlannedRun, run_title, total_device_hours
+from harness.planning.simulation import kept_disk_bytes
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.study.study import Study
 

@@ -14,7 +14,7 @@ from harness.config.experiment import saved_names
 from harness.config.names import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import print_line
-from harness.launch.site import check_site_writable, read_site
+from harness.planning.site import check_site_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
 from harness.study.inputs import Importer

@@ -12,8 +12,9 @@ from harness.commands.output import print_json, print_table, text_table
 from harness.core.paths import postpone_home
 from harness.core.text import escape_controls, print_line, print_notice
 from harness.execution.progress_file import read_progress
-from harness.launch.progress import RunSnapshot, count_runs, run_title
-from harness.launch.site import Site, read_site
+from harness.launch.progress import RunSnapshot, count_runs
+from harness.planning.plan import run_title
+from harness.planning.site import Site, read_site
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.run_index import name_indexed_runs
 

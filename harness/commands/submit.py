@@ -13,8 +13,8 @@ from typing import Any
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice
-from harness.launch.site import read_site
 from harness.launch.slurm import count_gpus, find_gpu_type, prepare_job
+from harness.planning.site import read_site
 
 JOB_OPTIONS = {
     "account": ("NAME", "the account to charge"),

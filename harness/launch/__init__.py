@@ -1,4 +1,4 @@
-"""Plan the missing runs with their costs and GPUs, launch them with Ray Tune and Ray Train, and show the progress."""
+"""Launch the runs of a plan with Ray Tune and Ray Train, locally or in a SLURM job, and show their progress."""
 
 import os
 

@@ -23,8 +23,8 @@ from harness.core.parallel_map import usable_cores
 from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
 from harness.core.text import mask_secrets
 from harness.launch import RAY_ENVIRONMENT
-from harness.launch.gpus import Resources, describe_resources
-from harness.launch.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
+from harness.planning.gpus import Resources, describe_resources
+from harness.planning.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
 
 Node = Mapping[str, float]  # a node's resources, by Ray's resource names
 

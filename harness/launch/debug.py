@@ -17,12 +17,12 @@ from harness.execution.compile_check import check_compilations
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, write_specs
-from harness.launch.gpus import list_compile_checks, predict_resources, summarize_gpus
-from harness.launch.machines import extra_gpu_resources, list_local_gpus
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.progress import Progress, run_title
+from harness.launch.progress import Progress
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue
-from harness.launch.site import Site
+from harness.planning.gpus import list_compile_checks, predict_resources, summarize_gpus
+from harness.planning.machines import extra_gpu_resources, list_local_gpus
+from harness.planning.plan import Plan, PlannedRun, run_title
+from harness.planning.site import Site
 from harness.tracking.attempts import RunBusyError
 from harness.training.loop import Stopped
 

@@ -14,9 +14,9 @@ from harness.core.errors import ConfigError
 from harness.core.files import make_folder, shared_path_exists
 from harness.core.lease import Heartbeat, write_lease
 from harness.execution.context import RunContext
-from harness.launch.gpus import ClusterGpus
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.base import EncoderSpec, find_encoder_key
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import find_backbone

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 from ray.tune.schedulers import ASHAScheduler
 
-from harness.launch.plan import Plan, PlannedRun, read_status
+from harness.planning.plan import Plan, PlannedRun, read_status
 from harness.tracking.records import MetricPoint, RecordError, RunsFolder
 
 # ASHA compares training runs by this accuracy after ASHA_TENTHS tenths of their steps, and keeps the best third.

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from harness.launch.cluster import Node, count_places
-from harness.launch.gpus import Resources
+from harness.planning.gpus import Resources
 
 FAULTY_AFTER_RUNS = 2  # one run may fail by chance
 

@@ -16,10 +16,10 @@ from rich.live import Live
 from rich.text import Text
 
 from harness.core.errors import describe_error
-from harness.core.text import Say, escape_controls, format_duration, format_time_left, pluralize
+from harness.core.text import Say, escape_controls, format_duration, format_time_left
 from harness.execution.progress_file import RunProgress, read_progress
-from harness.launch.plan import ENDED_STATUSES, NeededRun
 from harness.launch.queue import RunQueue
+from harness.planning.plan import ENDED_STATUSES, NeededRun, name_runs, run_title
 from harness.specs.diagnosis import Diagnosis
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.records import RunsFolder
@@ -44,25 +44,9 @@ MIN_FRACTION = 0.05
 LONG_WATCHED_S = 900.0
 
 
-def run_title(run: NeededRun) -> str:
-    """Return a title such as `pretrain table5b:byol seed 0`, with `(+N cells)` if N other cells share the run."""
-    more = f" (+{pluralize(len(run.cells) - 1, 'cell')})" if len(run.cells) > 1 else ""
-    cell = run.cells[0]
-    if run.row_name:
-        table = cell.partition(":")[0]
-        cell = f"{table} ({run.row_name})"
-    return f"{run.kind} {cell}{more} seed {run.seed}"
-
-
 def _label_run(run: NeededRun) -> str:
     """Return a run's title for progress output, which prefers the row's display name to the cell id."""
     return run_title(replace(run, row_name=run.row_name or run.paper_name))
-
-
-def name_runs(runs: Sequence[NeededRun]) -> str:
-    """Return the first three titles and a count of the remaining runs; an empty string if there are no runs."""
-    more = f" and {len(runs) - 3} more" if len(runs) > 3 else ""
-    return ", ".join(map(run_title, runs[:3])) + more
 
 
 def describe_notes(notes: Iterable[tuple[NeededRun, str]]) -> list[str]:

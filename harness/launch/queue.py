@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from harness.core.errors import describe_error
 from harness.core.files import is_storage_failure
-from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
+from harness.planning.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import end_dead_attempt, end_idle_run
 from harness.tracking.records import RecordError, RunsFolder

@@ -18,8 +18,8 @@ from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.paths import output_root, project_root, refuse_links
 from harness.core.text import print_line
-from harness.launch.machines import read_machines
-from harness.launch.site import Site
+from harness.planning.machines import read_machines
+from harness.planning.site import Site
 
 JOB_SCRIPT = "cluster/slurm/job.sbatch"
 REQUEUE_VARIABLE = "HARNESS_REQUEUE_FILE"  # set by the job script, which requeues the job once this file exists

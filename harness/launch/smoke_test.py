@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from harness.execution.context import RunContext
-from harness.launch.gpus import ClusterGpus, Resources, predict_resources
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus, Resources, predict_resources
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.site import Site
 from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.pretraining import SMOKE_TEST_EPOCHS
 

@@ -18,8 +18,8 @@ from harness.core.errors import GLOO_ERROR_MARKER, PROCESS_DIED, ConfigError, Cu
 from harness.core.files import write_json
 from harness.launch.cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.driver import TrialSetup
-from harness.launch.gpus import Resources
 from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
+from harness.planning.gpus import Resources
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
 

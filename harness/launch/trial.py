@@ -30,8 +30,8 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.cluster import NodeError, check_this_node, find_own_node
 from harness.launch.driver import TrialSetup
-from harness.launch.gpus import Resources
 from harness.launch.train import Report, RunInterruptedError, read_nodes, train_with_workers
+from harness.planning.gpus import Resources
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.code_version import current_commit
 from harness.tracking.records import METRICS_FILE, MetricLog, MetricPoint, RecordError, RunsFolder

@@ -54,7 +54,13 @@ from harness.launch.driver import (
     write_specs,
 )
 from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
-from harness.launch.gpus import (
+from harness.launch.node_health import NodeHealth
+from harness.launch.progress import Progress
+from harness.launch.queue import RunQueue
+from harness.launch.slurm import is_job_short_of_nodes, request_requeue
+from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
+from harness.launch.watchdog import Watchdog
+from harness.planning.gpus import (
     ClusterGpus,
     Resources,
     choose_resources,
@@ -64,14 +70,8 @@ from harness.launch.gpus import (
     list_compile_checks,
     summarize_gpus,
 )
-from harness.launch.node_health import NodeHealth
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.progress import Progress, run_title
-from harness.launch.queue import RunQueue
-from harness.launch.site import Site
-from harness.launch.slurm import is_job_short_of_nodes, request_requeue
-from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
-from harness.launch.watchdog import Watchdog
+from harness.planning.plan import Plan, PlannedRun, run_title
+from harness.planning.site import Site
 from harness.tracking.records import FINISHED_STATES
 
 RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress

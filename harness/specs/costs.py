@@ -123,7 +123,7 @@ class PhotographCost:
 
 @dataclass(frozen=True, kw_only=True)
 class CostTable:
-    """The costs that are known so far; the subclass in harness/launch/cost.py counts all others.
+    """The costs that are known so far; the subclass in harness/planning/cost.py counts all others.
 
     scenes: costs of detection, segmentation and depth networks, by kind of run and encoder.
     photographs: costs of reading photographs, by dataset.

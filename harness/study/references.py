@@ -39,7 +39,6 @@ from harness.core.files import (
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import display_path
 from harness.core.text import Say, join_words, print_notice
-from harness.launch.site import check_home_writable, read_site
 from harness.models.interop.hub import (
     HUB_NAME,
     fetch_model,
@@ -49,6 +48,7 @@ from harness.models.interop.hub import (
     with_its_folder,
 )
 from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256, metadata_file
+from harness.planning.site import check_home_writable, read_site
 from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.requested import limit_seeds
 from harness.reporting.winners import find_winners, list_rivals, read_scores, require_validation_scores

@@ -15,7 +15,7 @@ from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_t
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.text import join_words
-from harness.launch.site import Site
+from harness.planning.site import Site
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.latex import BIBLIOGRAPHY_FILE
 from harness.reporting.table_files import FORMATS, RENDERERS

@@ -13,7 +13,7 @@ from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_folder, output_root
-from harness.launch.site import check_tables_writable
+from harness.planning.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
 from harness.reporting.layouts.protocol_tables import PreparedDatasets

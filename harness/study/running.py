@@ -15,7 +15,8 @@ from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.core.paths import display_path
 from harness.core.text import Say, format_duration, print_notice
 from harness.launch.driver import Outcome
-from harness.launch.estimate import (
+from harness.launch.progress import describe_notes
+from harness.planning.estimate import (
     advise_on_toy_data,
     announce_work,
     count_finished,
@@ -26,10 +27,17 @@ from harness.launch.estimate import (
     warn_of_changed_code,
     warn_of_outdated_runs,
 )
-from harness.launch.machines import Machine, find_local_machine
-from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates, total_device_hours
-from harness.launch.progress import describe_notes, name_runs, run_title
-from harness.launch.site import Site
+from harness.planning.machines import Machine, find_local_machine
+from harness.planning.plan import (
+    Plan,
+    PlannedRun,
+    name_runs,
+    read_status,
+    retire_lost_candidates,
+    run_title,
+    total_device_hours,
+)
+from harness.planning.site import Site
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown

@@ -46,7 +46,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
 from harness.core.text import escape_controls, mask_secrets, print_notice
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.specs.datasets import (
     CUSTOM_NAME_PATTERN,
     DatasetFacts,

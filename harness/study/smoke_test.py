@@ -13,12 +13,11 @@ from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
 from harness.core.text import Say, pluralize
 from harness.execution.context import KILLED_FILE
-from harness.launch.estimate import plan_runs
-from harness.launch.gpus import ClusterGpus
-from harness.launch.plan import Plan
-from harness.launch.progress import run_title
-from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.launch.smoke_test import FullRuns
+from harness.planning.estimate import plan_runs
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan, run_title
+from harness.planning.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.base import EncoderSpec

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 
 from harness.config.expanded_table import ExpandedTable
 from harness.core.text import pluralize, print_notice
-from harness.launch.plan import NeededRun
-from harness.launch.progress import run_title
+from harness.planning.plan import NeededRun, run_title
 from harness.tracking.records import RunsFolder
 from harness.tracking.snapshots import list_snapshots, suggest_training_again
 

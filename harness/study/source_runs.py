@@ -16,9 +16,9 @@ from harness.config.names import experiment_file_names
 from harness.core.errors import ConfigError
 from harness.core.files import shared_path_exists
 from harness.core.text import join_words, print_notice
-from harness.launch.plan import NeededRun
-from harness.launch.site import Site, check_home_writable, read_site
 from harness.models.interop.import_options import NO_OPTIONS
+from harness.planning.plan import NeededRun
+from harness.planning.site import Site, check_home_writable, read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.references import (

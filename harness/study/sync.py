@@ -21,8 +21,8 @@ from harness.config.saving import experiment_folder
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder
 from harness.core.text import print_notice
-from harness.launch.plan import NeededRun, Plan
-from harness.launch.site import Site
+from harness.planning.plan import NeededRun, Plan
+from harness.planning.site import Site
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.study.report import UNSAVED_FOLDER
 from harness.study.sharing import pack_definitions

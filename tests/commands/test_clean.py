@@ -13,7 +13,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.launch.driver import driver_folder
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.run_index import add_to_index
 from tests.support.messages import mentions

@@ -13,10 +13,10 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
-from harness.launch.cost import MachineSpeeds
-from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
-from harness.launch.plan import make_plan
-from harness.launch.site import Site
+from harness.planning.cost import MachineSpeeds
+from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
+from harness.planning.plan import make_plan
+from harness.planning.site import Site
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record, RunsFolder
 from tests.support.messages import mentions, raises_naming

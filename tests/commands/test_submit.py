@@ -13,8 +13,8 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.launch.site import read_site
 from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
+from harness.planning.site import read_site
 from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm

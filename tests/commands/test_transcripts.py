@@ -24,9 +24,9 @@ from harness.config.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
 from harness.launch.doctor.findings import Finding
 from harness.launch.driver import Outcome
-from harness.launch.gpus import ClusterGpus
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER

@@ -16,8 +16,8 @@ from harness.config.labels import UNTRAINED_TITLE
 from harness.core.paths import project_root
 from harness.execution.exporting import export_encoder
 from harness.execution.importing import import_encoder
-from harness.launch.site import read_site
 from harness.models.resnet import ENCODERS
+from harness.planning.site import read_site
 from harness.specs import pretraining_checks
 from harness.tracking.records import RunsFolder
 from tests.support import GOLDEN_FOLDER

@@ -14,7 +14,7 @@ from hypothesis.extra import numpy as arrays_of
 
 from harness.core.devices import copy_arrays_to_device, suggest_gpu_remedy
 from harness.core.errors import ConfigError
-from harness.launch.machines import list_local_gpus
+from harness.planning.machines import list_local_gpus
 from tests.support.messages import mentions, raises_naming
 
 CUDA_12, CUDA_13 = "HARNESS_TORCH=cuda12", "HARNESS_TORCH=newest"
@@ -68,7 +68,7 @@ def test_a_torch_without_cuda_is_refused_on_a_machine_with_gpus(
     (tmp_path / "nvidia-smi").write_text("#!/bin/sh\necho NVIDIA H200\n")
     (tmp_path / "nvidia-smi").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr("harness.launch.machines.NVIDIA_SMI_TIMEOUT_S", None)
+    monkeypatch.setattr("harness.planning.machines.NVIDIA_SMI_TIMEOUT_S", None)
     monkeypatch.setattr(torch.version, "cuda", None)
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 0)
     monkeypatch.setattr(torch, "ones", Mock(side_effect=AssertionError("Torch not compiled with CUDA enabled")))

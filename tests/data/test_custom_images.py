@@ -30,8 +30,8 @@ from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_p
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.launch.cost import measured_speeds
-from harness.launch.machines import find_machine
+from harness.planning.cost import measured_speeds
+from harness.planning.machines import find_machine
 from harness.specs.datasets import dataset_facts
 from harness.tracking.records import Record, RunsFolder
 from tests.data.test_every_dataset import middle, silent

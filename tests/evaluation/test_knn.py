@@ -23,9 +23,9 @@ from harness.evaluation.knn.compute import FeatureBank, build_online_knn, can_me
 from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult
-from harness.launch.cost import read_network_costs
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
+from harness.planning.cost import read_network_costs
 from harness.specs.base import CentreCropData
 from harness.specs.datasets import dataset_facts
 from harness.training.distributed import Ranks

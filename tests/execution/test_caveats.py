@@ -12,7 +12,7 @@ from timm.models.vision_transformer import VisionTransformer
 import harness
 from harness.cli import main
 from harness.data.raw_files.synthetic import write_file
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.report import build_tables
 from harness.study.sharing import Source

@@ -22,10 +22,10 @@ from harness.execution import run as run_module
 from harness.execution.active_run import ActiveRun
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost import MachineSpeeds, RunCost
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates
 from harness.models.resnet import ResNet
+from harness.planning.cost import MachineSpeeds, RunCost
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun, read_status, retire_lost_candidates
 from harness.specs.choice import NETWORK_FILE, ChoiceSpec
 from harness.specs.costs import WorkloadShape
 from harness.specs.datasets import dataset_facts

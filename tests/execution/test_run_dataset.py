@@ -28,7 +28,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_dataset import open_run_dataset
 from harness.execution.run_observer import RunObserver
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, write_spec
 from tests.support.messages import mentions, raises_naming

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.launch.gpus import Resources
+from harness.planning.gpus import Resources
 from tests.support.messages import mentions, raises_naming
 from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
 

@@ -24,8 +24,8 @@ from harness.execution.run_observer import RunObserver
 from harness.launch import debug, queue
 from harness.launch.debug import execute_in_process
 from harness.launch.driver import write_specs
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.code_file import CODE_SOURCES
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

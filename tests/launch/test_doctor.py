@@ -25,9 +25,9 @@ from harness.launch.doctor.network import NetworkSpeed, judge_network
 from harness.launch.doctor.nodes import check_ray
 from harness.launch.doctor.storage import create_probe, try_leases, try_writing
 from harness.launch.doctor.workers import Worker, merge_nodes
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from tests.support.messages import mentions
 
 

@@ -13,14 +13,14 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.execution.context import RunContext
-from harness.launch.cost import MachineSpeeds
 from harness.launch.driver import TrialSetup
-from harness.launch.gpus import ClusterGpus, predict_resources
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun, make_plan
 from harness.launch.queue import RunQueue
-from harness.launch.simulation import predict_run_hours, simulate_schedule
-from harness.launch.site import Site
+from harness.planning.cost import MachineSpeeds
+from harness.planning.gpus import ClusterGpus, predict_resources
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun, make_plan
+from harness.planning.simulation import predict_run_hours, simulate_schedule
+from harness.planning.site import Site
 from harness.tracking.records import RunsFolder
 
 pytest.importorskip("ray.tune")

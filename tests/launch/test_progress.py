@@ -16,9 +16,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.launch import progress
-from harness.launch.plan import Plan
-from harness.launch.progress import Progress, RemainingTime, RunSnapshot, count_runs, run_title
+from harness.launch.progress import Progress, RemainingTime, RunSnapshot, count_runs
 from harness.launch.queue import RunQueue
+from harness.planning.plan import Plan, run_title
 from harness.specs.diagnosis import Diagnosis
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder

@@ -11,8 +11,8 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.launch import queue as queue_module
-from harness.launch.plan import Plan, PlannedRun
 from harness.launch.queue import RunQueue
+from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import Record, RunsFolder

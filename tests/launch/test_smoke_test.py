@@ -9,11 +9,11 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.smoke_test import shorten_for_smoke_test
-from harness.launch.estimate import plan_runs
-from harness.launch.gpus import Resources
-from harness.launch.plan import PlannedRun
-from harness.launch.site import Site
 from harness.launch.smoke_test import assign_images, describe_duration
+from harness.planning.estimate import plan_runs
+from harness.planning.gpus import Resources
+from harness.planning.plan import PlannedRun
+from harness.planning.site import Site
 from tests.support.messages import mentions
 
 

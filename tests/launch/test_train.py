@@ -15,8 +15,8 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

@@ -20,7 +20,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
-from harness.launch.gpus import Resources
+from harness.planning.gpus import Resources
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt
 from harness.tracking.code_version import current_commit

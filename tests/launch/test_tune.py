@@ -30,10 +30,10 @@ from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.early_stopping import ASHA_METRIC, ASHA_TENTHS
-from harness.launch.gpus import ClusterGpus, Resources
-from harness.launch.plan import Plan
 from harness.launch.queue import RunQueue
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus, Resources
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
 from harness.tracking.records import METRICS_FILE, Record, RunsFolder, RunState

@@ -16,8 +16,8 @@ from torch import Tensor
 from torch.utils.flop_counter import FlopCounterMode
 
 from harness.core.errors import ConfigError
-from harness.launch.cost import read_network_costs
 from harness.methods.catalogue import build_method
+from harness.planning.cost import read_network_costs
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import CHECKOUT

@@ -14,7 +14,7 @@ from safetensors import safe_open
 
 import harness
 from harness.cli import main
-from harness.launch.cost import read_network_costs
+from harness.planning.cost import read_network_costs
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.study.job import open_job, write_job
 from harness.study.selection import select_request

@@ -18,7 +18,7 @@ import harness
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
-from harness.launch.cost import read_network_costs
+from harness.planning.cost import read_network_costs
 from harness.reporting.winners import describe_edges
 from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm

@@ -24,9 +24,9 @@ from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
 from harness.execution.exporting import export_encoder
 from harness.execution.run import execute_run
-from harness.launch.site import read_site
 from harness.methods.catalogue import build_method
 from harness.models.resnet import ResNet
+from harness.planning.site import read_site
 from harness.reporting.replacements import notable_replacements
 from harness.specs.base import ENCODER_FILE as ENCODER_WEIGHTS
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD

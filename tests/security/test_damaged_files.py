@@ -120,7 +120,7 @@ def encoder(file: str, folder: Path) -> None:
 
 def imported(file: str, folder: Path) -> None:
     from harness.execution.importing import import_encoder  # noqa: PLC0415  # imports torch
-    from harness.launch.site import Site  # noqa: PLC0415
+    from harness.planning.site import Site  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as checkout:
         (Path(checkout) / "experiments" / "recipes").mkdir(parents=True)

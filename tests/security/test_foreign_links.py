@@ -14,8 +14,8 @@ from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.files import temporary_path
 from harness.data.raw_files.synthetic import write_file
-from harness.launch.site import read_site
 from harness.launch.slurm import prepare_job
+from harness.planning.site import read_site
 from harness.tracking.results_file import write_results_file
 from tests.support import GOLDEN_FOLDER, copy_declarations
 from tests.support.generated_results import GeneratedResults

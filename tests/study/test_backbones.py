@@ -21,8 +21,8 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
-from harness.launch.site import read_site
 from harness.models.resnet import ResNet
+from harness.planning.site import read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.study import Study

@@ -12,7 +12,7 @@ import torch
 from harness.cli import main
 from harness.config.experiment import saved_names
 from harness.execution import method_check
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import METHOD_CHECKS_FOLDER

@@ -18,7 +18,7 @@ from harness.config.options import modify_experiment
 from harness.config.smoke_test import shorten_for_smoke_test
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.table import Table
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.study import references, smoke_test

@@ -16,7 +16,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SPLITS
-from harness.launch.plan import Plan
+from harness.planning.plan import Plan
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.reporting.text_table import _explain_absence
 from harness.specs.datasets import dataset_facts

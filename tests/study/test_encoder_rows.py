@@ -19,9 +19,9 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.config.saving import save_experiment
 from harness.data.preparation import inventory
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan
-from harness.launch.site import read_site
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan
+from harness.planning.site import read_site
 from harness.reporting import paper
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.study import running

@@ -20,8 +20,8 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, find_labelled_datasets
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import MetricLog, RunsFolder, write_spec
@@ -215,7 +215,7 @@ def test_bfloat16_is_suggested_and_not_chosen(
     flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_file(Path("cpuinfo"), f"flags : fpu {flag} sse")
-    monkeypatch.setattr("harness.launch.machines.CPU_INFO", Path("cpuinfo"))
+    monkeypatch.setattr("harness.planning.machines.CPU_INFO", Path("cpuinfo"))
     monkeypatch.setattr("harness.study.running._execute_with_ray", Mock(side_effect=InterruptedError))
     with pytest.raises(InterruptedError):
         main(make_command("run", "--data photos --evaluate none"))

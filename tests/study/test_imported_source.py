@@ -19,8 +19,8 @@ from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.method_check import check_method
 from harness.execution.run import execute_run
-from harness.launch.site import read_site
 from harness.methods.catalogue import build_method
+from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.specs.method_file import METHOD_COPY_NAME
 from harness.study.references import resolve_encoder

@@ -17,7 +17,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.files import write_json
 from harness.core.paths import PACKAGE_FOLDER
-from harness.launch.plan import Plan
+from harness.planning.plan import Plan
 from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempts import Attempt
 from harness.tracking.code_version import SHARED_FILES, hash_files

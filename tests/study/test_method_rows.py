@@ -19,7 +19,7 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.config.saving import save_experiment
 from harness.core.errors import ConfigError
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.table import build_table

@@ -21,7 +21,7 @@ from harness.evaluation import selection
 from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.running import Run
 from harness.evaluation.seal import Seal, Selection
-from harness.launch.plan import Plan
+from harness.planning.plan import Plan
 from harness.specs.datasets import CUSTOM_SPLIT_PREFIX, dataset_facts
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import Metric

@@ -23,8 +23,8 @@ from harness.config.expand import expand_table
 from harness.config.names import experiment_file_names
 from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
-from harness.launch.site import read_site
 from harness.models.resnet import ResNet
+from harness.planning.site import read_site
 from harness.study.references import resolve_cell, resolve_encoder, resolve_run_key, suggest_missing_run
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder

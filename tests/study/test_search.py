@@ -16,7 +16,7 @@ from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
 from harness.config.experiment import find_experiment
-from harness.launch.plan import Plan
+from harness.planning.plan import Plan
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import Record

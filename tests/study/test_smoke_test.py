@@ -9,9 +9,9 @@ import pytest
 
 from harness import Study
 from harness.launch.driver import Outcome
-from harness.launch.gpus import ClusterGpus
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record
 

@@ -15,7 +15,7 @@ import harness
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.launch.driver import make_run_context
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.study.job import open_job, write_job
 from harness.study.search import declare_best
 from harness.tracking.mlflow_rows import describe_view

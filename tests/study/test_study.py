@@ -20,9 +20,9 @@ from harness.cli import main
 from harness.config.experiment import saved_names
 from harness.config.names import profile_names
 from harness.core.text import Say
-from harness.launch.gpus import ClusterGpus
-from harness.launch.plan import Plan, list_runs
-from harness.launch.site import Site
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan, list_runs
+from harness.planning.site import Site
 from harness.reporting.csv_files import render_details
 from harness.reporting.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
@@ -92,7 +92,7 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
     monkeypatch.setattr("harness.launch.tune.execute_plan", execute := Mock(return_value=outcome))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
     listed = Mock(wraps=list_runs)
-    monkeypatch.setattr("harness.launch.plan.list_runs", listed)
+    monkeypatch.setattr("harness.planning.plan.list_runs", listed)
     monkeypatch.setattr("harness.study.study.list_runs", listed)
 
     assert main([command, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0

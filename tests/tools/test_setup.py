@@ -19,7 +19,7 @@ from packaging.utils import canonicalize_name
 from harness import Study
 from harness.config.experiment import table_ids
 from harness.core.lease import hold_packages
-from harness.launch.estimate import announce_work
+from harness.planning.estimate import announce_work
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 
@@ -221,7 +221,7 @@ def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Pat
 
 
 def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.launch.estimate.find_spec", lambda _name: None)
+    monkeypatch.setattr("harness.planning.estimate.find_spec", lambda _name: None)
     for target, is_said in (("table5b", False), ("table4a", True)):
         said: list[str] = []
         announce_work(Study(target).plan().plan, said.append)

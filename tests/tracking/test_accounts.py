@@ -20,7 +20,7 @@ import pytest
 
 import harness
 from harness.cli import main
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.results import TrackingError
 from tests.support.programs.ports import free_port

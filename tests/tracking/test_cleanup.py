@@ -21,7 +21,7 @@ from harness.core.lease import Heartbeat, write_lease
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.plan import read_status
+from harness.planning.plan import read_status
 from harness.specs.choice import NETWORK_FILE
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec

@@ -14,7 +14,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.launch.plan import read_status
+from harness.planning.plan import read_status
 from harness.reporting.frame import tabulate_curves
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key

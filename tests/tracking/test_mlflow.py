@@ -21,7 +21,7 @@ from harness.cli import main
 from harness.config.expand import expand_experiment
 from harness.config.experiment import find_experiment
 from harness.config.saving import save_experiment
-from harness.launch.site import Site, read_site
+from harness.planning.site import Site, read_site
 from harness.study.sync import ROWS_PER_POLL, BackgroundSync
 from harness.tracking.mlflow import FILES_ROW, Mlflow
 from harness.tracking.records import MetricLog, Record, RunsFolder
@@ -576,7 +576,7 @@ def test_a_frame_warns_of_changed_code(
     tabulate: Callable[[str], object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_sweep()
-    monkeypatch.setattr("harness.launch.plan.find_changed_files", lambda *_: ("harness/methods/edited.py",))
+    monkeypatch.setattr("harness.planning.plan.find_changed_files", lambda *_: ("harness/methods/edited.py",))
     tabulate("rates")
     assert "edited.py" in capsys.readouterr().err
 

@@ -18,7 +18,7 @@ from mlflow.entities import Run, ViewType
 import harness
 from harness.cli import main
 from harness.config.expanded_table import CellReplicate
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.job import write_job
 from harness.study.sync import BackgroundSync

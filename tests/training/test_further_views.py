@@ -10,10 +10,10 @@ from torch import Tensor
 
 from harness.core.from_dict import StructureError
 from harness.data.storage.prepared_dataset import Dataset
-from harness.launch.cost import read_network_costs
 from harness.methods.base import Method, Outputs
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet, enable_activation_checkpointing
+from harness.planning.cost import read_network_costs
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
 from harness.specs.run_key import run_key

@@ -12,9 +12,9 @@ from torch import Tensor, nn
 from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.errors import ConfigError
-from harness.launch.cost import read_network_costs
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet
+from harness.planning.cost import read_network_costs
 from harness.specs.pretraining import OptimizerSpec, PretrainSpec, peak_learning_rate
 from harness.study.study import Study
 from harness.training import compilation

@@ -17,8 +17,8 @@ from torch.autograd.profiler_util import FunctionEvent
 from torch.profiler import ProfilerActivity, profile
 
 from bench.step import MOVED, PHASES
-from harness.launch.machines import find_machine
 from harness.models.norm import BatchNorm, find_batch_norms, update_running_stats
+from harness.planning.machines import find_machine
 from harness.training.lars import LARS
 from harness.training.step import train_step
 from tests.support import CHECKOUT

@@ -194,7 +194,7 @@ def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest
 @pytest.mark.slow
 def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
-    monkeypatch.setattr("harness.launch.gpus.COMPILED_FROM_MINUTES", 0.5)  # between the probe and the pretraining
+    monkeypatch.setattr("harness.planning.gpus.COMPILED_FROM_MINUTES", 0.5)  # between the probe and the pretraining
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
     start_study(batch=IMAGES_PER_GPU)
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from harness.config.expand import expand_table
 from harness.config.experiment import read_table, table_ids
 from harness.core.paths import project_root
-from harness.launch.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
-from harness.launch.machines import read_machines
-from harness.launch.plan import make_plan, total_device_hours
+from harness.planning.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
+from harness.planning.machines import read_machines
+from harness.planning.plan import make_plan, total_device_hours
 from harness.reporting.figures.papers import FIGURES
 from harness.tracking.records import RunsFolder
 

@@ -22,7 +22,7 @@ from harness.core.paths import project_root
 EXAMPLE_RECIPE = "byol_r50_300ep"
 # the classes that public functions return, with their public members
 RETURNED_CLASSES = {
-    "harness.launch.estimate.Estimate": "device_hours, wall_hours, first_table_hours, notes",
+    "harness.planning.estimate.Estimate": "device_hours, wall_hours, first_table_hours, notes",
 }
 
 

@@ -28,9 +28,9 @@ from harness.launch.doctor.findings import (
     call_with_time_limit,
     explain_error,
 )
-from harness.launch.plan import Plan
-from harness.launch.simulation import simulate_schedule
-from harness.launch.site import Site, read_site
+from harness.planning.plan import Plan
+from harness.planning.simulation import simulate_schedule
+from harness.planning.site import Site, read_site
 from harness.specs.datasets import MANIFEST
 
 NODES_COMMAND = (sys.executable, "-m", "harness.launch.doctor.nodes")

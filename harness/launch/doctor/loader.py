@@ -32,9 +32,9 @@ from harness.launch.doctor.findings import (
     explain_error,
 )
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
-from harness.launch.machines import index_by_device
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.site import Site
+from harness.planning.machines import index_by_device
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.site import Site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.style import PAPER_STYLE, ViewStyle
 from harness.specs.views import ViewSpec

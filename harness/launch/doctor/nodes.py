@@ -28,9 +28,9 @@ from harness.launch.doctor.loader import check_loader
 from harness.launch.doctor.network import check_network
 from harness.launch.doctor.storage import check_storage
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
-from harness.launch.gpus import describe_lack_of_memory, predict_resources, summarize_gpus
-from harness.launch.plan import Plan
-from harness.launch.site import Site
+from harness.planning.gpus import describe_lack_of_memory, predict_resources, summarize_gpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 from harness.specs.datasets import find_prepared_datasets
 
 MIN_FREE_FRACTION = 0.8  # a GPU with less free memory is assumed to be in use by another process

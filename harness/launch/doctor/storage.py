@@ -15,7 +15,7 @@ from harness.core.files import link_once, rename_once, write_json
 from harness.core.paths import nearest_existing_path
 from harness.launch.doctor.findings import STORAGE_LIMIT_S, Finding, call_with_time_limit
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
-from harness.launch.site import Site
+from harness.planning.site import Site
 
 TAKEN_FILE = Path("taken", "file")  # the driver writes this file into the probe folder, and the nodes look for it
 

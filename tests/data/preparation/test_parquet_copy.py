@@ -16,7 +16,7 @@ from harness.data.preparation.parquet_copy import FILE_PATTERNS, find_parquet_fi
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.site import Site, read_site
+from harness.planning.site import Site, read_site
 from harness.specs.datasets import accepts_copy, dataset_facts
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study

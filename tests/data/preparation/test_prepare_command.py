@@ -14,7 +14,7 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.inventory import count_images, find_missing_datasets, require_image_lists
 from harness.data.preparation.prepare_command import PrepareOptions, generate_missing_datasets, name_dataset
 from harness.data.storage.dataset_names import command_to_prepare
-from harness.launch.site import Site, read_site
+from harness.planning.site import Site, read_site
 from harness.specs.datasets import dataset_facts, find_reader, list_public_datasets
 from tests.support.datasets import replace_facts
 from tests.support.messages import mentions, raises_naming

@@ -17,10 +17,10 @@ from harness.evaluation.segmentation.spec import SegmentationSpec
 from harness.execution import evaluate
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost import MachineSpeeds
-from harness.launch.machines import find_machine
-from harness.launch.plan import make_plan
 from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, EncoderConventions, build_imported_encoder
+from harness.planning.cost import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import make_plan
 from harness.reporting.layouts.table_layout import cells_by_group, read_table_layout
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key

@@ -12,8 +12,8 @@ from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.logistic.spec import LogisticSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost import MachineSpeeds, estimate_cost, peak_gpu_bytes
-from harness.launch.machines import find_machine
+from harness.planning.cost import MachineSpeeds, estimate_cost, peak_gpu_bytes
+from harness.planning.machines import find_machine
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, write_spec
 

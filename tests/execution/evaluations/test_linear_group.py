@@ -24,9 +24,9 @@ from harness.evaluation.seal import Seal, SealError, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost import device_seconds
-from harness.launch.machines import find_machine
 from harness.models.resnet import ResNet
+from harness.planning.cost import device_seconds
+from harness.planning.machines import find_machine
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

@@ -16,7 +16,7 @@ from harness.execution import pretrain
 from harness.execution.context import RunContext
 from harness.execution.run import DiskFullError, execute_run
 from harness.execution.run_observer import RunObserver
-from harness.launch.site import check_site_writable, read_site
+from harness.planning.site import check_site_writable, read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import Checkpoints

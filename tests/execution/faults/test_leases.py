@@ -10,7 +10,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
-from harness.launch.plan import read_status
+from harness.planning.plan import read_status
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking import attempts
 from harness.tracking.attempts import Attempt, RunBusyError, TakenOverError

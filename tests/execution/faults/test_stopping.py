@@ -22,7 +22,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import run_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.plan import read_status
+from harness.planning.plan import read_status
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

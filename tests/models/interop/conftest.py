@@ -12,8 +12,8 @@ import yaml
 from harness.core.from_dict import from_dict
 from harness.execution.exporting import export_encoder
 from harness.execution.importing import import_encoder
-from harness.launch.site import Site
 from harness.models.interop.import_options import ImportOptions
+from harness.planning.site import Site
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder

@@ -25,8 +25,8 @@ from torchvision.models.resnet import BasicBlock, Bottleneck, ResNet
 from harness.core.errors import ConfigError
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
-from harness.launch.site import Site
 from harness.models.interop.checkpoint_layouts import find_encoder
+from harness.planning.site import Site
 from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except
 

@@ -21,9 +21,9 @@ from harness.cli import main
 from harness.config.encoders import read_description
 from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
-from harness.launch.site import Site
 from harness.models.interop.resnets import EncoderConventions, Padding, build_imported_encoder, match_resnet
 from harness.models.interop.torch_files import read_checkpoint
+from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.run_key import run_key
 from tests.support import GOLDEN_FOLDER

@@ -17,8 +17,8 @@ from torch import nn
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.exporting import export_encoder
-from harness.launch.site import Site
 from harness.models.resnet import ResNet
+from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec

@@ -23,12 +23,12 @@ from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.importing import import_encoder
 from harness.execution.run import execute_run
-from harness.launch.cost import MachineSpeeds
 from harness.launch.driver import check_imported_encoders
-from harness.launch.machines import find_machine
-from harness.launch.plan import make_plan
-from harness.launch.site import Site
 from harness.models.resnet import ResNet
+from harness.planning.cost import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import make_plan
+from harness.planning.site import Site
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.table import build_table
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec

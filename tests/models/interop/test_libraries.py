@@ -23,10 +23,10 @@ from harness.core.errors import ConfigError, DataError
 from harness.execution.encoders import build_encoder, load_encoder
 from harness.execution.exporting import export_encoder
 from harness.execution.importing import import_encoder
-from harness.launch.site import Site
 from harness.models.interop.hub import not_for_images
 from harness.models.interop.import_options import ImportOptions
 from harness.models.resnet import ResNet
+from harness.planning.site import Site
 from harness.specs.run_key import run_key
 from tests.support.foreign_encoders import (
     HALF,

@@ -12,8 +12,9 @@ from torch import Tensor, nn
 from harness.config.expand import expand_table
 from harness.config.site_settings import home_folder
 from harness.core.errors import ConfigError
-from harness.launch import cost_counter
-from harness.launch.cost import (
+from harness.models.encoder import Encoder
+from harness.planning import cost_counter
+from harness.planning.cost import (
     COSTS_FOLDER,
     CUDA_OVERHEAD_BYTES,
     MachineSpeeds,
@@ -22,7 +23,6 @@ from harness.launch.cost import (
     peak_gpu_bytes,
     read_network_costs,
 )
-from harness.models.encoder import Encoder
 from harness.specs.costs import WorkloadShape
 from harness.specs.encoders import Backbone, ImportedEncoderSpec
 from harness.tracking.records import RunsFolder, write_spec

@@ -21,8 +21,8 @@ from harness.cli import main
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
-from harness.launch.site import check_tables_writable, read_site
 from harness.models.resnet import ResNet
+from harness.planning.site import check_tables_writable, read_site
 from tests.support.messages import mentions, raises_naming
 
 HOME = Path("/somewhere")

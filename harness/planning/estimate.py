@@ -15,7 +15,7 @@ from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.config.scale_notices import list_scale_notices
 from harness.core.from_dict import StructureError
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
-from harness.launch.cost import (
+from harness.planning.cost import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
     UNMEASURED_SLOWDOWN,
@@ -24,12 +24,11 @@ from harness.launch.cost import (
     find_gpu,
     measured_speeds,
 )
-from harness.launch.gpus import Resources, describe_gpus_per_run, describe_lack_of_memory, find_fewest_gpus
-from harness.launch.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
-from harness.launch.plan import NeededRun, Plan, PlannedRun, make_plan, total_device_hours
-from harness.launch.progress import name_runs
-from harness.launch.simulation import Schedule, kept_disk_bytes, simulate_schedule
-from harness.launch.site import Site
+from harness.planning.gpus import Resources, describe_gpus_per_run, describe_lack_of_memory, find_fewest_gpus
+from harness.planning.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
+from harness.planning.plan import NeededRun, Plan, PlannedRun, make_plan, name_runs, total_device_hours
+from harness.planning.simulation import Schedule, kept_disk_bytes, simulate_schedule
+from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.kinds import parse_spec

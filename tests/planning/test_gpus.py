@@ -13,7 +13,8 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
 from harness.config.smoke_test import map_short_to_full_keys, shorten_for_smoke_test
 from harness.core.errors import ConfigError
-from harness.launch.gpus import (
+from harness.launch.smoke_test import FullRuns
+from harness.planning.gpus import (
     ClusterGpus,
     Resources,
     choose_resources,
@@ -23,10 +24,9 @@ from harness.launch.gpus import (
     predict_resources,
     summarize_gpus,
 )
-from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
-from harness.launch.plan import Plan, PlannedRun, make_plan
-from harness.launch.site import Site, read_site
-from harness.launch.smoke_test import FullRuns
+from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
+from harness.planning.plan import Plan, PlannedRun, make_plan
+from harness.planning.site import Site, read_site
 from harness.tracking.records import CLASSIFIER_FILE, Record, RunsFolder
 from tests.support.messages import raises_naming
 

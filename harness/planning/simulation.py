@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from harness.core.errors import ConfigError
-from harness.launch.cost import count_passes
-from harness.launch.gpus import Resources
-from harness.launch.plan import PlannedRun, total_device_hours
+from harness.planning.cost import count_passes
+from harness.planning.gpus import Resources
+from harness.planning.plan import PlannedRun, total_device_hours
 
 # The synchronisation overhead per step, expressed as the number of images that a device processes in that time.
 # With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/benchmarks.md.

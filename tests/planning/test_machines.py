@@ -11,7 +11,7 @@ from harness.config.names import profile_names
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
-from harness.launch.machines import find_machine
+from harness.planning.machines import find_machine
 from tests.support.messages import mentions, raises_naming
 
 

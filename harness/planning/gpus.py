@@ -20,7 +20,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import create_json_once
 from harness.core.text import pluralize
 from harness.execution.compiled_runs import list_runs_to_check
-from harness.launch.cost import (
+from harness.planning.cost import (
     REFERENCE_MACHINE,
     MachineSpeeds,
     estimate_cost,
@@ -28,9 +28,9 @@ from harness.launch.cost import (
     read_network_costs,
     rescoring_gpu_bytes,
 )
-from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.site import Site
+from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.site import Site
 from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH
 from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan, BatchPlanError

@@ -24,7 +24,9 @@ from harness.evaluation.logistic.spec import PASSES_PER_FIT
 from harness.evaluation.segmentation.spec import SegmentationSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost import (
+from harness.models.heads import Classifier
+from harness.models.resnet import ResNet
+from harness.planning.cost import (
     CACHED_UPDATE_S,
     MachineSpeeds,
     Speed,
@@ -34,13 +36,11 @@ from harness.launch.cost import (
     peak_gpu_bytes,
     read_network_costs,
 )
-from harness.launch.cost_counter import count_dense_network, count_encoder
-from harness.launch.gpus import Resources
-from harness.launch.machines import OF_CPU_PEAK, Machine, find_machine
-from harness.launch.plan import PlannedRun, make_plan
-from harness.launch.simulation import predict_run_hours
-from harness.models.heads import Classifier
-from harness.models.resnet import ResNet
+from harness.planning.cost_counter import count_dense_network, count_encoder
+from harness.planning.gpus import Resources
+from harness.planning.machines import OF_CPU_PEAK, Machine, find_machine
+from harness.planning.plan import PlannedRun, make_plan
+from harness.planning.simulation import predict_run_hours
 from harness.specs.costs import CostTable, WorkloadShape
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
@@ -241,7 +241,7 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         read_network_costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={}, map_bytes={})}
     )
     for incomplete in (lacking, replace(read_network_costs(), encoders={})):
-        monkeypatch.setattr("harness.launch.cost.read_network_costs", lambda incomplete=incomplete: incomplete)
+        monkeypatch.setattr("harness.planning.cost.read_network_costs", lambda incomplete=incomplete: incomplete)
         assert [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)] == listed
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 

@@ -15,8 +15,8 @@ from harness.config.expand import expand_table
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic import solver as logistic_solver
 from harness.evaluation.logistic.solver import fit_regularisation_path
-from harness.launch.cost import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.models.resnet import Convolution, ResNet, enable_activation_checkpointing
+from harness.planning.cost import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks

@@ -20,10 +20,10 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import read_table, table_ids
 from harness.core.from_dict import from_dict
-from harness.launch.cost import SPEED_WITHOUT_FFCV, MachineSpeeds, estimate_cost, read_network_costs
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, make_plan, read_status, total_device_hours
-from harness.launch.simulation import kept_disk_bytes
+from harness.planning.cost import SPEED_WITHOUT_FFCV, MachineSpeeds, estimate_cost, read_network_costs
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, make_plan, read_status, total_device_hours
+from harness.planning.simulation import kept_disk_bytes
 from harness.specs.base import EncoderSpec, Spec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
@@ -315,7 +315,7 @@ def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     cores = []
     for installed in ({"ffcv": True}, {}):
-        monkeypatch.setattr("harness.launch.estimate.find_spec", installed.get)
+        monkeypatch.setattr("harness.planning.estimate.find_spec", installed.get)
         assert main(["plan", "5b", "--profile", "imagenet", "--seeds", "1", "--gpu", "h100", "--details"]) == 0
         printed = capsys.readouterr().out
         assert ("FFCV" in printed) == (not installed)

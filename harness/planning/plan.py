@@ -15,7 +15,8 @@ from typing import Any, Literal
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
-from harness.launch.cost import (
+from harness.core.text import pluralize
+from harness.planning.cost import (
     MachineSpeeds,
     RunCost,
     add_snapshots,
@@ -396,3 +397,19 @@ def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
             runs.write(replace(best, state="retired", error="another selection run needs its deleted weights"))
             retired.append(best.key)
     return retired
+
+
+def run_title(run: NeededRun) -> str:
+    """Return a title such as `pretrain table5b:byol seed 0`, with `(+N cells)` if N other cells share the run."""
+    more = f" (+{pluralize(len(run.cells) - 1, 'cell')})" if len(run.cells) > 1 else ""
+    cell = run.cells[0]
+    if run.row_name:
+        table = cell.partition(":")[0]
+        cell = f"{table} ({run.row_name})"
+    return f"{run.kind} {cell}{more} seed {run.seed}"
+
+
+def name_runs(runs: Sequence[NeededRun]) -> str:
+    """Return the first three titles and a count of the remaining runs; an empty string if there are no runs."""
+    more = f" and {len(runs) - 3} more" if len(runs) > 3 else ""
+    return ", ".join(map(run_title, runs[:3])) + more

@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
-from harness.launch.cost import MachineSpeeds, RunCost
-from harness.launch.gpus import ClusterGpus, Resources, predict_resources
-from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun, make_plan
 from harness.launch.queue import RunQueue
-from harness.launch.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, predict_run_hours, simulate_schedule
-from harness.launch.site import Site
+from harness.planning.cost import MachineSpeeds, RunCost
+from harness.planning.gpus import ClusterGpus, Resources, predict_resources
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun, make_plan
+from harness.planning.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, predict_run_hours, simulate_schedule
+from harness.planning.site import Site
 from harness.specs.costs import WorkloadShape
 from harness.tracking.records import RunsFolder
 from tests.support.messages import raises_naming

@@ -22,7 +22,7 @@ from harness.core.errors import UserError
 from harness.core.files import write_atomically
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import project_root
-from harness.launch.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
+from harness.planning.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
 from harness.specs.base import INFERENCE_BATCH, EndToEndSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.costs import INFERENCE_MAPS, PARAMETER_BYTES, C, CostTable, EncoderCost, Workload, WorkloadShape
 from harness.specs.datasets import dataset_facts
@@ -224,7 +224,7 @@ class CountingCostTable(CostTable):
         with suppress(OSError, UnicodeError, yaml.YAMLError, StructureError):  # a missing or damaged count is repeated
             return from_dict(cost_class, yaml.safe_load(path.read_text(encoding="utf-8")))
 
-        from harness.launch import cost_counter  # noqa: PLC0415  # imports torch
+        from harness.planning import cost_counter  # noqa: PLC0415  # imports torch
 
         if cost_class is EncoderCost:
             counted = asdict(cost_counter.count_encoder(RunsFolder(home / "runs"), shape.encoder_spec, height))
