@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError, first_line
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
+FABRIC_REMEDY = "use another node, or ask an administrator to start nvidia-fabricmanager on this one"
 DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
 # the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
 OLDEST_DRIVER = {"12": 525, "13": 580}
@@ -70,7 +71,11 @@ def explain_unusable_gpu() -> Iterator[None]:
         target = f"CUDA {build}" if build else "CPUs only"
         versions = f"driver {driver or 'unknown'}, torch {torch.__version__} for {target}"
         reason = first_line(error).partition(". ")[0]  # the further sentences are torch's own advice
+        if code := re.search(r"Error \d+: .*", first_line(error)):  # CUDA's reason follows that advice
+            reason = code[0]
         problem = f"{platform.node()}: torch cannot use the GPU ({versions}): {reason}"
+        if reason.startswith("Error 802:"):
+            raise ConfigError(problem, FABRIC_REMEDY) from None
         raise ConfigError(problem, suggest_gpu_remedy(driver, build)) from None
 
 

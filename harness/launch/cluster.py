@@ -7,6 +7,7 @@ import os
 import platform
 import socket
 import sys
+import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from importlib.metadata import PackageNotFoundError, version
@@ -30,7 +31,7 @@ Node = Mapping[str, float]  # a node's resources, by Ray's resource names
 
 NODE_LABEL = "ray.io/node-id"
 CONNECT_TIMEOUT_S = 5.0
-NODE_TIMEOUT_S = 120.0  # a new node first has to unpack the code and start a process
+NODE_TIMEOUT_S = 300.0  # a new node has to unpack the code, and importing torch from shared storage can take minutes
 START_ATTEMPTS = 3
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
 # The path of a socket may have 103 bytes on macOS and 107 on Linux. Up to 81 of them follow the temporary directory:
@@ -179,23 +180,6 @@ def avoid_nodes(nodes: Sequence[str]) -> dict[str, str]:
     return {NODE_LABEL: f"!in({','.join(nodes)})"} if nodes else {}
 
 
-def node_resources() -> list[dict[str, float]]:
-    """Return each live node's resources and GPU properties; raise ConfigError if its GPUs are unusable."""
-    nodes = list_nodes()
-    list_gpus = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
-    answers = {}
-    for node, resources in nodes.items():
-        if resources.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in resources:
-            answers[node] = list_gpus.options(scheduling_strategy=pin_to_node(node)).remote()
-    for node, answer in answers.items():
-        try:
-            nodes[node] |= extra_gpu_resources(ray.get(answer, timeout=NODE_TIMEOUT_S))
-        except RayError as error:  # an unresponsive node is still used, because each run tests its GPU
-            if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
-                raise error.cause from None
-    return list(nodes.values())
-
-
 def package_versions() -> dict[str, str]:
     """Return the versions of Python and of the packages that must be equal on all nodes."""
     versions = {"Python": platform.python_version()}
@@ -220,28 +204,44 @@ def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None
             raise ConfigError(f"{folder} does not exist on node {name}", remedy)
 
 
-def check_all_nodes(folders: Sequence[str] = ()) -> None:
-    """Raise ConfigError if any node is not set up for this driver's runs."""
-    check = ray.remote(num_cpus=0)(check_this_node)
+def inspect_nodes(is_local: bool, folders: Sequence[str] = ()) -> tuple[dict[str, Node], dict[str, ConfigError]]:
+    """Return the resources and GPU properties of each usable node, and the fault of each other node, by node id."""
+    inspect = ray.remote(num_cpus=0, max_calls=1)(_inspect_this_node)
+    usable = list_nodes()
     answers = {}
-    for node in ray.nodes():
-        if node["Alive"]:
-            pinned = check.options(scheduling_strategy=pin_to_node(node["NodeID"]))
-            answers[pinned.remote(package_versions(), folders)] = node
-    for answer, node in answers.items():
-        name = node["NodeManagerHostname"]
+    for node, resources in usable.items():
+        lists_gpus = resources.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in resources
+        if lists_gpus or not is_local:
+            pinned = inspect.options(scheduling_strategy=pin_to_node(node))
+            answers[node] = pinned.remote(package_versions(), folders, lists_gpus)
+    deadline = time.monotonic() + NODE_TIMEOUT_S
+    faults = {}
+    for node, answer in answers.items():
         try:
-            ray.get(answer, timeout=NODE_TIMEOUT_S)
-        except GetTimeoutError:
-            remedy = "remove this node from the cluster, or restart it"
-            raise ConfigError(f"node {name} did not respond within {NODE_TIMEOUT_S:g} s", remedy) from None
+            usable[node] |= extra_gpu_resources(ray.get(answer, timeout=max(0.0, deadline - time.monotonic())))
         except RayError as error:
-            if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
-                raise error.cause from None
-            if node["NodeID"] in list_nodes():  # ignore a node that has died in the meantime
-                reason = str(error).strip().splitlines()[-1]
-                problem = f"node {name} cannot run the harness ({reason})"
-                raise ConfigError(problem, "install the same environment as on this machine") from None
+            del usable[node]
+            if node in list_nodes():  # ignore a node that has died in the meantime
+                faults[node] = _explain_fault(name_hosts([node]), error)
+    return dict(usable), faults
+
+
+def _inspect_this_node(
+    versions: Mapping[str, str], folders: Iterable[str], lists_gpus: bool
+) -> list[tuple[str, int, bool]]:
+    check_this_node(versions, folders)
+    return list_local_gpus() if lists_gpus else []
+
+
+def _explain_fault(host: str, error: RayError) -> ConfigError:
+    if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
+        return error.cause
+    if isinstance(error, GetTimeoutError):
+        remedy = "remove this node from the cluster, or restart it"
+        return ConfigError(f"node {host} did not respond within {NODE_TIMEOUT_S:g} s", remedy)
+    reason = str(error).strip().splitlines()[-1]
+    remedy = "install the same environment as on this machine"
+    return ConfigError(f"node {host} cannot run the harness ({reason})", remedy)
 
 
 def count_places(nodes: Iterable[Node], resources: Resources) -> int:

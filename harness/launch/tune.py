@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from itertools import chain
+from pathlib import Path
 from typing import Any
 
 import ray
@@ -34,15 +35,14 @@ from harness.launch.cluster import (
     Node,
     NodeError,
     avoid_nodes,
-    check_all_nodes,
     check_resources_fit,
     connect_to_ray,
     count_places,
     describe_idle_gpus,
     find_own_node,
+    inspect_nodes,
     list_nodes,
     name_hosts,
-    node_resources,
     package_versions,
 )
 from harness.launch.driver import (
@@ -68,6 +68,7 @@ from harness.planning.gpus import (
     describe_lack_of_memory,
     describe_resources,
     list_compile_checks,
+    predict_resources,
     summarize_gpus,
 )
 from harness.planning.plan import Plan, PlannedRun, run_title
@@ -96,19 +97,20 @@ def execute_plan(
     """
     check_imported_encoders(plan, site.runs)
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address):
-        if not site.is_local:
-            check_all_nodes([str(folder), str(site.data)])
-        gpus, resources = _choose_resources(plan, site, full_runs, say)
+        nodes, faulty = _find_usable_nodes(site, folder, say)
+        queue = RunQueue(plan, site.runs, begun)
+        if faulty and not full_runs:
+            plan = _drop_runs_without_room(queue, site, nodes)
+        gpus, resources = _choose_resources(plan, site, nodes, full_runs, say)
         write_specs(plan, site.runs)
         context = make_run_context(plan, site)
         if full_runs:
             context = adapt_context(context, plan.missing)
         if keys := list_compile_checks(plan, resources):
-            _check_compiled_code(keys, context, gpus, say)
+            _check_compiled_code(keys, context, gpus, say, faulty)
         setup = TrialSetup(context, folder, package_versions())
 
-        queue = RunQueue(plan, site.runs, begun)
-        searcher = PlanSearcher(queue, resources, setup, say)
+        searcher = PlanSearcher(queue, resources, setup, say, faulty)
         shutdown.let_runs_finish(searcher.close, say)
         with Progress(queue, say, on_result), Watchdog(queue, say):
             _fit_tuner(searcher, setup)
@@ -118,17 +120,55 @@ def execute_plan(
         return Outcome(queue.ended, queue.errors, gpus)
 
 
+def _find_usable_nodes(site: Site, folder: Path, say: Say) -> tuple[list[Node], list[str]]:
+    """Return the resources of the usable nodes and the ids of the faulty nodes; raise ConfigError if none is left."""
+    nodes, faults = inspect_nodes(site.is_local, [] if site.is_local else [str(folder), str(site.data)])
+    if faults:
+        # runs must not fall back to the CPUs of a head node
+        needed = "GPU" if any(node.get("GPU") for node in list_nodes().values()) else "CPU"
+        last_fault = None if any(node.get(needed) for node in nodes.values()) else faults.popitem()[1]
+        for fault in faults.values():
+            say(f"avoiding a faulty node: {fault.problem}")
+        if last_fault:
+            raise last_fault
+    return list(nodes.values()), list(faults)
+
+
+def _drop_runs_without_room(queue: RunQueue, site: Site, nodes: list[Node]) -> Plan:
+    """Fail the runs that do not fit on these nodes, and return the plan of the other runs.
+
+    If no run is left, return the whole plan, which `_choose_resources` then refuses.
+    """
+    plan = queue.plan
+    if not _explain_lack_of_room(plan, site, nodes):
+        return plan
+    for run in plan.missing:
+        if run.key in queue.left and (problem := _explain_lack_of_room(replace(plan, runs=(run,)), site, nodes)):
+            queue.errors[run.key] = f"without the faulty nodes, {problem}"
+            queue.end(run, "failed")  # its record stays as it is, because another job may have room
+    if not queue.left:
+        return plan
+    return replace(plan, runs=tuple(run for run in plan.runs if run.key not in queue.ended))
+
+
+def _explain_lack_of_room(plan: Plan, site: Site, nodes: list[Node]) -> str | None:
+    try:
+        check_resources_fit(nodes, predict_resources(plan, site, summarize_gpus(nodes)).values())
+    except ConfigError as error:
+        return error.problem
+    return None
+
+
 def _choose_resources(
-    plan: Plan, site: Site, full_runs: FullRuns | None, say: Say
+    plan: Plan, site: Site, nodes: list[Node], full_runs: FullRuns | None, say: Say
 ) -> tuple[ClusterGpus, dict[str, Resources]]:
     """Return the cluster's GPUs and each run's resources; check that the runs fit, and print a summary."""
-    nodes = node_resources()
     gpus = summarize_gpus(nodes)
     try:
         resources = full_runs.choose_resources(site, gpus) if full_runs else choose_resources(plan, site, gpus)
         check_resources_fit(nodes, resources.values())
     except ConfigError:
-        if is_job_short_of_nodes(len(nodes)):
+        if is_job_short_of_nodes(len(list_nodes())):
             say("a node is missing; the job needs a new allocation")
             request_requeue()
         raise
@@ -143,14 +183,16 @@ def _choose_resources(
     return gpus, resources
 
 
-def _check_compiled_code(keys: list[str], context: RunContext, gpus: ClusterGpus, say: Say) -> None:
+def _check_compiled_code(
+    keys: list[str], context: RunContext, gpus: ClusterGpus, say: Say, faulty: Collection[str] = ()
+) -> None:
     """Compare compiled and eager code on the GPUs, unless cached; raise UserError if the check cannot run."""
     say(f"checking torch.compile for {pluralize(len(keys), 'configuration')}; this takes minutes the first time")
     context = replace(context, device="cuda:0", threads=gpus.cores_per_gpu)
-    gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}
+    gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}.difference(faulty)
     failed_nodes: list[str] = []
     while True:
-        answers = _ask_gpus_to_check(keys, context, gpus, failed_nodes)
+        answers = _ask_gpus_to_check(keys, context, gpus, [*faulty, *failed_nodes])
         failures = [answer for answer in answers if isinstance(answer, NodeError)]
         if not failures:
             break
@@ -266,7 +308,14 @@ class PlanSearcher(Searcher):
     The exception is a retry that waits for another node: later runs may use the nodes that the retry avoids.
     """
 
-    def __init__(self, queue: RunQueue, resources: dict[str, Resources], setup: TrialSetup, say: Say) -> None:
+    def __init__(
+        self,
+        queue: RunQueue,
+        resources: dict[str, Resources],
+        setup: TrialSetup,
+        say: Say,
+        faulty: Collection[str] = (),
+    ) -> None:
         super().__init__()
         self._queue = queue
         self._resources = resources
@@ -275,6 +324,7 @@ class PlanSearcher(Searcher):
         self._trials: dict[str, _Trial] = {}
         self._is_closed = False
         self._nodes: dict[str, Node] = {}
+        self._faulty = set(faulty)  # the nodes that failed the check at start-up, which are not in `_nodes`
         self._health = NodeHealth()
         self._ranking = TrialRanking(queue.plan, queue.runs)
         self._failures = defaultdict[str, list[_Failure]](list)  # by run key
@@ -317,7 +367,7 @@ class PlanSearcher(Searcher):
                 if reserved.issuperset(self._nodes):
                     break
             elif group := self._queue.take(run):
-                avoided = self._nodes.keys() - nodes.keys()
+                avoided = self._faulty | (self._nodes.keys() - nodes.keys())
                 placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
                 self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run), avoided)
                 return _describe_trial(self._trials[trial_id]) | placement
@@ -362,7 +412,7 @@ class PlanSearcher(Searcher):
         if time.monotonic() - self._nodes_polled_at < NODE_POLL_INTERVAL_S:
             return
         self._nodes_polled_at = time.monotonic()
-        nodes = list_nodes()
+        nodes = {node: own for node, own in list_nodes().items() if node not in self._faulty}
         gone = len(self._nodes.keys() - nodes.keys())
         new = len(nodes.keys() - self._nodes.keys())
         if not gone and not new:

@@ -144,7 +144,8 @@ def test_plan_and_sweep_refuse_alike(
     from harness.launch import tune as sweep  # noqa: PLC0415  # imports Ray
 
     monkeypatch.setattr(sweep, "connect_to_ray", nullcontext)
-    monkeypatch.setattr(sweep, "node_resources", lambda: nodes)
+    monkeypatch.setattr(sweep, "inspect_nodes", lambda *_: (dict(enumerate(nodes)), {}))
+    monkeypatch.setattr(sweep, "list_nodes", lambda: dict(enumerate(nodes)))
     gpus = sum(int(node["GPU"]) for node in nodes)
     assert main(["plan", "5b", *IMAGENET, "--gpu", gpu, "--gpus", str(gpus)]) == 2
     refused = capsys.readouterr().err

@@ -29,6 +29,7 @@ from tests.support import python_path
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
 from tests.support.messages import mentions
+from tests.support.mock_cuda import describe_gpus
 from tests.support.planted_faults import assert_smoke_test_finds
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
@@ -165,16 +166,24 @@ def fake_other_torch(folder: Path) -> str:
 
 
 @pytest.mark.soak
-def test_a_node_with_another_version_of_torch_is_refused(cluster: Cluster, other_code: str, tmp_path: Path) -> None:
-    checkout = Checkout(tmp_path)
-    node = cluster.add_node(num_cpus=1, env_vars=python_path(fake_other_torch(tmp_path), other_code))
-    with start_driver(checkout, cluster, tmp_path / "said") as driver:
-        _, complaint = driver.communicate()
-    assert driver.returncode == 2, complaint
-    (line,) = complaint.splitlines()
-    assert mentions(line, socket.gethostname(), "torch", "0.0.1", version("torch"))
-    assert not list(checkout.home.glob("runs/*/attempt-*"))
-    cluster.remove_node(node, allow_graceful=False)
+def test_faulty_nodes_are_named_and_avoided(cluster: Cluster, mock_cuda: Path, tmp_path: Path) -> None:
+    """One node has another version of torch, and one has no fabric manager. Both are larger than the healthy node."""
+    checkout = Checkout(tmp_path, cells={"byol": {}})
+    gpus = describe_gpus(mock_cuda, count=1)
+    nodes = [
+        cluster.add_node(num_cpus=8, num_gpus=4, env_vars=python_path(fake_other_torch(tmp_path))),
+        cluster.add_node(num_cpus=8, num_gpus=4, env_vars=gpus | {"MOCK_GPU_START_ERROR": "802"}),
+        cluster.add_node(num_cpus=1, num_gpus=1, env_vars=gpus),
+    ]
+    ended = checkout.harness(*COMMAND, **cluster_variables(cluster))
+    for node in nodes:
+        cluster.remove_node(node, allow_graceful=False)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    lines = [line for line in ended.stdout.splitlines() if socket.gethostname() in line]
+    assert len(lines) == 2, "no run may have failed on a node"
+    assert any(mentions(line, "torch", "0.0.1", version("torch")) for line in lines)
+    assert any(mentions(line, 802) for line in lines)
+    assert len(finished_records(RunsFolder(checkout.home / "runs"))) == 2
 
 
 @pytest.mark.parametrize("deaths", [pytest.param(1, marks=pytest.mark.slow), pytest.param(4, marks=pytest.mark.soak)])

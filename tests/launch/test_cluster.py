@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import socket
 import threading
-from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
 from harness.core.errors import ConfigError
 from harness.planning.gpus import Resources
 from tests.support.messages import mentions, raises_naming
-from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
 
 pytest.importorskip("ray")
-from ray.exceptions import RayTaskError, WorkerCrashedError
 
 from harness.launch import cluster
 from harness.launch.cluster import connect_to_ray
@@ -93,23 +89,6 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
         with connect_to_ray(None):
             pass
     assert begun == ["local"] * min(busy + 1, cluster.START_ATTEMPTS)
-
-
-def test_a_driver_that_is_too_old_is_refused_before_any_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def ask_node(*_: object, **__: object) -> object:
-        try:
-            return cluster.list_local_gpus()
-        except Exception as error:
-            raise RayTaskError("list_local_gpus", "", error).as_instanceof_cause() from None
-
-    install_old_driver(tmp_path, monkeypatch)
-    monkeypatch.setattr(cluster, "ray", Mock(get=ask_node))
-    monkeypatch.setattr(cluster, "pin_to_node", str)
-    monkeypatch.setattr(cluster, "list_nodes", lambda: {"a1": {"GPU": 1.0}})
-    with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
-        cluster.node_resources()
-    cluster.ray.get = Mock(side_effect=WorkerCrashedError)
-    assert cluster.node_resources() == [{"GPU": 1.0}], "a lost process says nothing about the GPU"
 
 
 @pytest.mark.parametrize(

@@ -115,7 +115,7 @@ def test_a_host_that_ray_has_given_up_is_named_unless_it_is_back(monkeypatch: py
     states = [("rebooted1", False), ("rebooted1", True), ("frozen1", False)]
     monkeypatch.setattr("ray.nodes", lambda: [{"NodeManagerHostname": host, "Alive": alive} for host, alive in states])
     monkeypatch.setattr("ray.cluster_resources", lambda: {"CPU": 8.0})
-    finding = check_ray(Site(home=Path("/home"), data=Path("/data"), tracking_uri=""))
+    finding = check_ray()
     assert (finding.state, "frozen1" in finding.found, "rebooted1" in finding.found) == ("warn", True, False)
 
 

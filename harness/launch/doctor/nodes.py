@@ -17,11 +17,11 @@ from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes, pluralize
 from harness.launch.cluster import (
-    check_all_nodes,
+    Node,
     check_resources_fit,
     connect_to_ray,
     describe_idle_gpus,
-    node_resources,
+    inspect_nodes,
 )
 from harness.launch.doctor.findings import Finding, explain_error
 from harness.launch.doctor.loader import check_loader
@@ -50,8 +50,12 @@ def main() -> None:
 def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
     try:
         with connect_to_ray(site.ray_address):
-            yield check_ray(site)
-            yield check_runs_fit(plan, site)
+            nodes, faults = inspect_nodes(site.is_local)
+            for fault in faults.values():
+                yield Finding("fail", "ray", "", fault.problem, fault.remedy or "")
+            yield check_ray()
+            if nodes:
+                yield check_runs_fit(plan, site, list(nodes.values()))
             workers = start_workers(site.threads)
             gpus = check_gpus(workers)
             yield from gpus
@@ -66,13 +70,8 @@ def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
         yield explain_error("ray", "", error, "start the cluster, or unset RAY_ADDRESS to use this machine")
 
 
-def check_ray(site: Site) -> Finding:
-    """Report the cluster's size and lost nodes; fail if a node's packages differ from this machine's."""
-    if not site.is_local:
-        try:
-            check_all_nodes()
-        except ConfigError as error:
-            return explain_error("ray", "", error, "install the same environment on the node as on this machine")
+def check_ray() -> Finding:
+    """Report the cluster's size and lost nodes."""
     alive = [node["NodeManagerHostname"] for node in ray.nodes() if node["Alive"]]
     cores = int(ray.cluster_resources().get("CPU", 0))
     gpus = int(ray.cluster_resources().get("GPU", 0))
@@ -84,10 +83,9 @@ def check_ray(site: Site) -> Finding:
     return Finding("ok", "ray", "", found)
 
 
-def check_runs_fit(plan: Plan, site: Site) -> Finding:
+def check_runs_fit(plan: Plan, site: Site, nodes: Sequence[Node]) -> Finding:
     """Check that the cluster has the cores, GPUs and GPU memory for each missing run."""
     try:
-        nodes = node_resources()
         gpus = summarize_gpus(nodes)
         resources = predict_resources(plan, site, gpus)
         check_resources_fit(nodes, resources.values())

@@ -65,7 +65,8 @@ def describe_gpus(
 ) -> dict[str, str]:
     """Return the environment variables with which a process sees these GPUs through the mock runtime in `folder`.
 
-    A further variable, such as MOCK_GPU_BROKEN=node2:1, gives one GPU of one host an ECC error.
+    Further variables plant faults. MOCK_GPU_BROKEN=node2:1 gives one GPU of one host an ECC error, and with
+    MOCK_GPU_START_ERROR=802, CUDA fails to start with this code.
     """
     variables = {
         "MOCK_GPU_COUNT": str(count),

@@ -72,6 +72,7 @@ static bool is_broken(int device) {
 }
 
 int cudaGetDeviceCount(int *count) {
+  if (getenv("MOCK_GPU_START_ERROR")) return read_number("MOCK_GPU_START_ERROR");
   *count = count_devices();
   return *count > 0 ? SUCCESS : cudaErrorNoDevice;
 }

@@ -1,0 +1,160 @@
+"""Check a command whose nodes are faulty from the start. Ray's tasks run in this process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock, patch
+
+import pytest
+import torch
+
+from harness.config.expand import expand_table
+from harness.core.errors import ConfigError
+from harness.launch.driver import Outcome
+from harness.planning.cost import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import make_plan
+from harness.planning.site import Site
+from tests.support.messages import mentions, raises_naming
+from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
+
+pytest.importorskip("ray.tune")
+from ray.exceptions import GetTimeoutError, RayTaskError, WorkerCrashedError
+
+from harness.launch import cluster, tune
+
+H100 = SimpleNamespace(name="NVIDIA H100 80GB HBM3", total_memory=85e9)
+ERROR_802 = (  # torch's words
+    "Unexpected error from cudaGetDeviceCount(). Did you run some cuda functions before calling NumCudaDevices() "
+    "that might have already set an error? Error 802: system not yet initialized"
+)
+Task = Callable[[], object]
+
+
+def healthy(task: Task) -> object:
+    with patch("torch.cuda.get_device_properties", return_value=H100):
+        return task()
+
+
+def without_fabric_manager(task: Task) -> object:
+    with patch("torch.cuda.get_device_properties", side_effect=RuntimeError(ERROR_802)):
+        return task()
+
+
+def without_mount(task: Task) -> object:
+    with patch("os.path.isdir", return_value=False):
+        return healthy(task)
+
+
+class FakeCluster:
+    """A head without GPUs, and nodes with eight GPUs. Each node is a function through which its tasks pass."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.site = Site(home=folder, data=folder, tracking_uri="", ray_address="head:6379")
+        self.nodes: dict[str, Callable[[Task], object]] = {"head": healthy}
+        self.said = list[str]()
+        self.configs = list[dict[str, Any]]()
+        monkeypatch.setenv("HARNESS_REQUEUE_FILE", str(folder / "requeue"))
+        monkeypatch.setenv("SLURM_NNODES", "2")
+        monkeypatch.setattr(torch.version, "cuda", "12.8")
+        monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+        monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (9, 0))
+        monkeypatch.setattr(cluster, "ray", SimpleNamespace(nodes=self._list, remote=self._remote, get=self._get))
+        monkeypatch.setattr(cluster, "pin_to_node", str)
+        monkeypatch.setattr(tune, "connect_to_ray", nullcontext)
+        monkeypatch.setattr(tune, "list_compile_checks", lambda *_: [])
+        monkeypatch.setattr(tune, "_fit_tuner", self._finish_trials)
+
+    def run(self, *profiles: str, **changes: int) -> Outcome:
+        """Execute the first run of Table 5b at each profile."""
+        tables = [expand_table("5b", profile, seeds=1) for profile in profiles]
+        tables = [replace(table, cells=table.cells[:1], replicates=table.replicates[:1]) for table in tables]
+        plan = make_plan(tables, self.site.runs, MachineSpeeds(find_machine("h100", "here")))
+        return tune.execute_plan(plan, replace(self.site, **changes), self.said.append)
+
+    def _list(self) -> list[dict[str, Any]]:
+        facts = {name: {"Resources": {"CPU": 96.0, "GPU": 0.0 if name == "head" else 8.0}} for name in self.nodes}
+        return [own | {"NodeID": name, "NodeManagerHostname": name, "Alive": True} for name, own in facts.items()]
+
+    def _remote(self, **_options: object) -> Callable[..., Any]:
+        def place(function: Callable[..., object], scheduling_strategy: str) -> SimpleNamespace:
+            return SimpleNamespace(remote=lambda *given: (scheduling_strategy, partial(function, *given)))
+
+        return lambda function: SimpleNamespace(options=partial(place, function))
+
+    def _get(self, answer: tuple[str, Task], timeout: float) -> object:
+        name, task = answer
+        assert timeout <= cluster.NODE_TIMEOUT_S
+        try:
+            with patch("platform.node", return_value=name), patch("socket.gethostname", return_value=name):
+                return self.nodes[name](task)
+        except ConfigError as error:
+            raise RayTaskError("task", "", error).as_instanceof_cause() from None
+
+    def _finish_trials(self, searcher: tune.PlanSearcher, *_: object) -> None:
+        while isinstance(config := searcher.suggest("trial"), dict):
+            self.configs.append(config)
+            searcher.on_trial_result("trial", {"state": "done"})
+            searcher.on_trial_complete("trial")
+
+
+@pytest.fixture
+def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    return FakeCluster(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [
+        pytest.param(without_fabric_manager, "802", id="CUDA error"),
+        pytest.param(without_mount, "sweep-", id="missing mount"),
+        pytest.param(Mock(side_effect=GetTimeoutError), f"{cluster.NODE_TIMEOUT_S:g}", id="no response"),
+        pytest.param(Mock(side_effect=WorkerCrashedError), "died", id="crash"),
+    ],
+)
+def test_a_faulty_node_is_named_and_gets_no_run(fake: FakeCluster, fault: Any, reason: str) -> None:
+    fake.nodes |= {"n1": fault, "n2": healthy}
+    outcome = fake.run("imagenet")
+    assert list(outcome.statuses.values()) == ["done", "done"]
+    assert outcome.gpus.count == 8
+    assert [config["avoided_nodes"] for config in fake.configs] == [["n1"], ["n1"]]
+    (line,) = (line for line in fake.said if mentions(line, "n1"))
+    assert reason in line
+
+
+def test_runs_do_not_fall_back_to_the_cpus_of_the_head(fake: FakeCluster) -> None:
+    fake.nodes |= {"n1": without_fabric_manager, "n2": without_fabric_manager}
+    with raises_naming(ConfigError, "n2", 802, "nvidia-fabricmanager"):
+        fake.run("laptop")
+    assert mentions(fake.said[0], "n1", 802)
+
+
+def test_a_driver_that_is_too_old_is_refused_before_any_run(
+    fake: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    install_old_driver(tmp_path, monkeypatch)
+    fake.nodes["n1"] = lambda task: task()
+    with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
+        fake.run("laptop")
+
+
+def test_a_command_fails_if_no_run_fits_on_the_other_nodes(fake: FakeCluster, tmp_path: Path) -> None:
+    fake.nodes |= {"n1": without_mount, "n2": healthy}
+    with raises_naming(ConfigError, 16, 8):
+        fake.run("imagenet", devices=16)
+    assert not (tmp_path / "requeue").exists(), "SLURM would give the job the same node again"
+
+
+def test_the_runs_that_still_fit_are_finished(fake: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(H100, "total_memory", 16e9)  # too little for ImageNet on one node
+    fake.nodes |= {"n1": without_mount, "n2": healthy}
+    outcome = fake.run("imagenet", "laptop")
+    assert sorted(outcome.statuses.values()) == ["done", "done", "failed", "skipped"]
+    (key,) = outcome.errors
+    assert fake.site.runs.read(key) is None, "another job may still train it"
