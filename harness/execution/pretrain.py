@@ -41,7 +41,6 @@ from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretrainin
 EPOCHS_PER_KNN = 4
 # Of each split of another dataset, a measurement reads as many images as an epoch has, or this many if that is more.
 OTHER_IMAGES = 2000
-SUPERVISED_LAYER = "network.classifier"  # the name of the linear layer in a supervised method
 
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
@@ -103,7 +102,7 @@ def _note_replaced_normalisation(run: ActiveRun, spec: PretrainSpec) -> None:
 def _find_classifier(task: Pretraining) -> nn.Module | None:
     """Return the linear layer that classifies the encoder's output; None if the run has none."""
     if task.state.method.uses_labels:
-        return task.state.method.get_submodule(SUPERVISED_LAYER)
+        return task.state.method.get_submodule("network.classifier")
     return task.classifier.layer if task.classifier else None
 
 

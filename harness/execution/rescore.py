@@ -12,18 +12,17 @@ from pathlib import Path
 import torch
 from torch import nn
 
-from harness.core.files import shared_path_exists, write_json
+from harness.core.files import write_json
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.pretrain import SUPERVISED_LAYER, add_test_scores
+from harness.execution.pretrain import add_test_scores
 from harness.execution.run_dataset import check_opened_dataset
 from harness.models.interop.backbones import TRAIN_AGAIN
 from harness.models.tensor_files import load_tensors
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import drop_classifier_scores
-from harness.tracking.records import CLASSIFIER_FILE, RECORD_FILE, STATE_FILE, Record, RunsFolder, add_checksum
-from harness.training.checkpoint import load_last_state
+from harness.tracking.records import CLASSIFIER_FILE, RECORD_FILE, Record, RunsFolder, add_checksum
 from harness.training.distributed import Ranks, world_and_rank
 from harness.training.precision import parameter_dtype
 
@@ -39,7 +38,8 @@ def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
 
     encoder = load_encoder(runs, record.key)
     classifier = nn.Linear(encoder.features, dataset.classes)
-    classifier.load_state_dict(_read_classifier(folder, TRAIN_AGAIN.format(key=record.key)))
+    remedy = f"delete it to continue without it, or {TRAIN_AGAIN.format(key=record.key)}"
+    classifier.load_state_dict(load_tensors(folder / CLASSIFIER_FILE, remedy))
     network = nn.Sequential(encoder, classifier).to(ranks.device, parameter_dtype(spec.precision))
     rescored = add_test_scores(drop_classifier_scores(record), spec, network, dataset, ranks)
     note = f"the classifier was re-evaluated on the current test split, at commit {context.commit}"
@@ -49,11 +49,3 @@ def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
     if rank == 0 and present is not None and present.state == "done":  # the user may have retired the run meanwhile
         write_json(folder / RECORD_FILE, add_checksum(rescored))
     return rescored
-
-
-def _read_classifier(folder: Path, remedy: str) -> dict[str, torch.Tensor]:
-    """Return the weights of the linear layer; a supervised run of version 0.4 has them only in its last state."""
-    if shared_path_exists(folder / CLASSIFIER_FILE):
-        return load_tensors(folder / CLASSIFIER_FILE, f"delete it to continue without it, or {remedy}")
-    method = load_last_state(folder / STATE_FILE, remedy).method
-    return {name: method[f"{SUPERVISED_LAYER}.{name}"] for name in ("weight", "bias")}

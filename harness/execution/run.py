@@ -19,7 +19,14 @@ from typing import Any, TextIO
 import torch
 
 from harness.core.devices import is_accelerator
-from harness.core.errors import CustomCodeError, UserError, classify_custom_error, describe_error, is_disk_full
+from harness.core.errors import (
+    CustomCodeError,
+    DataError,
+    UserError,
+    classify_custom_error,
+    describe_error,
+    is_disk_full,
+)
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import RunContext
@@ -221,11 +228,11 @@ def _can_accompany(leader: ActiveRun, key: str) -> bool:
         spec = read_spec(runs, key, RunSpec)
         if record is not None and must_start_again(record, read_inputs(runs, spec)):
             record = None
-    except RecordError:  # the user has to look at the damaged record first
+        if record is not None and record.state in FINISHED_STATES:
+            return False
+        step = 0 if record is None else _resume_step(runs.attempt_folder(key))
+    except (RecordError, DataError):  # the user has to look at this run's files first
         return False
-    if record is not None and record.state in FINISHED_STATES:
-        return False
-    step = 0 if record is None else _resume_step(runs.attempt_folder(key))
     return step == _resume_step(leader.folder) and spec.shared_features == leader.spec.shared_features
 
 

@@ -14,14 +14,11 @@ from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
     CLASSIFIER_SCORES,
     GRID_EDGE_FLAG,
-    PROJECTION_UNIFORMITY,
-    REPRESENTATION_UNIFORMITY,
     is_test_metric,
     outdated_flag,
     trivial_flag,
 )
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import Record
 from harness.tracking.results import Results, list_scores
 
 if TYPE_CHECKING:
@@ -99,15 +96,14 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
             value = list_scores(record).get(metric)
         elif state == "diverged" and known:
             value = known.chance(dataset_facts(replicate.evaluation.data.dataset).classes)
-        is_unmeasured = state == "done" and _is_unmeasured(metric, record)
-        is_score = state == "done" and known is not None and not is_unmeasured
+        is_score = state == "done" and known is not None
         is_trivial = encoder_flags.get(trivial_flag(metric)) or evaluation_flags.get(trivial_flag(metric), False)
         yield {
             "cell": replicate.cell,
             "seed": replicate.seed,
             "metric": metric,
             "value": value,
-            "state": "unmeasured" if is_unmeasured else state,
+            "state": state,
             "encoder_key": replicate.encoder_key,
             "evaluation_key": replicate.evaluation_key,
             "collapsed": encoder_flags.get("collapsed", False),
@@ -116,13 +112,6 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
             "trivial": is_score and is_trivial,
             "grid_edge": is_score and not is_of_pretraining and evaluation_flags.get(GRID_EDGE_FLAG, False),
         }
-
-
-def _is_unmeasured(metric: str, record: Record | None) -> bool:
-    """Return whether a run lacks a metric because it was trained before the metric existed."""
-    if metric != REPRESENTATION_UNIFORMITY or record is None:
-        return False
-    return PROJECTION_UNIFORMITY in record.results and metric not in record.results
 
 
 def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:

@@ -23,9 +23,7 @@ MEANINGS = {
     "trivial": "No better than a prediction that ignores the image",
     "grid_edge": "The best evaluation hyperparameter is the smallest or largest value tried",
 }
-UNMEASURED = "Uniformity is omitted for runs from version 0.4, which measured it on projections, not on encoder outputs"
 ADVICE = {  # appended to warnings, and never written to LaTeX
-    UNMEASURED: "To retrain these runs, add --redo-changed to harness run.",
     MEANINGS["grid_edge"]: "Consider extending the grid (e.g. evaluate.learning_rates).",
 }
 EXTEND_RANGE = "Consider extending the range."
@@ -98,7 +96,6 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     if table.origin and not table.exported_commits:  # MLflow; for HARNESS_HOME, the command has already warned
         changed = [number.cell for number in shown if number.cell in table.changed_code]
         names_by_problem["Computed by code that has changed since"] = name_cells(changed)
-    names_by_problem[UNMEASURED] = name_cells([number.cell for number in shown if number.status == "unmeasured"])
     scores = _name_numbers(table)
     for mark in ("not_finite", "trivial"):  # these marks apply to a single metric, not to the whole cell
         marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
@@ -286,8 +283,6 @@ def _describe_missing(table: Table) -> Iterator[str]:
 
 
 def _describe_status(number: CellNumber) -> str:
-    if number.status == "unmeasured":
-        return UNMEASURED
     commands = f", run {' and '.join(number.commands)}" if number.commands else ""
     if not number.seeds_required:
         return f"Data not prepared here{commands}"

@@ -330,7 +330,7 @@ def _is_final(number: CellNumber) -> bool:
     A diverged seed has a value, the chance level, only if the metric is an accuracy or an error rate.
     """
     if number.status != "diverged":
-        return number.status in ("complete", "stopped", "unmeasured")
+        return number.status in ("complete", "stopped")
     without_value = number.diverged if get_metric(number.metric).guesses is None else 0
     return number.seeds + without_value >= number.seeds_required
 

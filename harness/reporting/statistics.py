@@ -30,9 +30,7 @@ MAX_HIDDEN_HALF_RANGE = 0.25  # in points; like the paper, we print only larger 
 EXPECTED_RANGE_OF_THREE = 3 / math.sqrt(math.pi)  # of three numbers from a standard normal distribution
 
 Place = tuple[str, str]  # a cell and a metric
-NumberStatus = Literal[
-    "complete", "partial", "pending", "outdated", "unmeasured", "failed", "diverged", "stopped", "quoted"
-]
+NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "quoted"]
 VerdictName = Literal["close", "different", "inconclusive"]
 
 
@@ -160,7 +158,7 @@ def _combine_rows(rows: Sequence[Any]) -> CellNumber:
 def _combine_states(states: set[str]) -> NumberStatus:
     if states == {"done"}:
         return "complete"
-    worst_first: tuple[NumberStatus, ...] = ("failed", "outdated", "unmeasured", "diverged")
+    worst_first: tuple[NumberStatus, ...] = ("failed", "outdated", "diverged")
     for status in worst_first:
         if status in states:
             return status

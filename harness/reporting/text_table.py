@@ -473,8 +473,6 @@ def _explain_differences(table: Table) -> Iterator[str]:
 def _explain_absence(number: CellNumber) -> str:
     if number.status in ("failed", "outdated", "diverged"):
         return number.status
-    if number.status == "unmeasured":
-        return "not measured by these runs"
     if number.status == "stopped":
         return "stopped early"
     return "data not prepared" if number.commands or not number.seeds_required else "no result yet"

@@ -527,7 +527,7 @@ def load_named_method(reference: str, profile: str) -> Method:
         raise ConfigError(f"{reference} has no trained method yet", suggest_missing_run(reference, profile))
     if not shared_path_exists(runs.attempt_folder(key) / STATE_FILE):
         raise ConfigError(
-            f"{reference} has only its encoder: the final training state was deleted, or not saved by an older version",
+            f"{reference} has only its encoder: the final training state was deleted",
             f"to train it again, run `harness clean --retire {key} --reason 'no state'` and repeat the sweep",
         )
     warn_if_outdated(key, runs)

@@ -32,13 +32,12 @@ from harness.core.files import is_storage_failure, path_exists, read_file, share
 from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.encoders import ImportedEncoderSpec, find_reference
-from harness.specs.metrics import CLASSIFIER_SCORES, SUPERVISED_SCORES, outdated_flag, trivial_flag
+from harness.specs.metrics import CLASSIFIER_SCORES, outdated_flag, trivial_flag
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import (
     CLASSIFIER_FILE,
     FINISHED_STATES,
     SPEC_FILE,
-    STATE_FILE,
     Record,
     RunsFolder,
     read_spec,
@@ -183,10 +182,7 @@ class InputCheck:
         return False
 
     def list_outdated_scores(self, run: Record) -> list[str]:
-        """Return the classifier scores of a pretraining run that were not computed on the current test split.
-
-        Version 0.4 did not record the test split, so its scores count as outdated wherever the dataset is available.
-        """
+        """Return the classifier scores of a pretraining run that were not computed on the current test split."""
         scores = [name for name in CLASSIFIER_SCORES if name in run.results]
         if not scores or run.state != "done":
             return []
@@ -234,10 +230,7 @@ def needs_rescoring(runs: RunsFolder, record: Record, check: InputCheck | None =
     check = check or InputCheck(runs.read, runs.datasets)
     if not check.list_outdated_scores(record):
         return False
-    files = [CLASSIFIER_FILE]
-    if record.results.keys() & SUPERVISED_SCORES:  # version 0.4 saved this classifier only as a part of the method
-        files.append(STATE_FILE)
-    return any(shared_path_exists(runs.attempt_folder(record.key) / name) for name in files)
+    return shared_path_exists(runs.attempt_folder(record.key) / CLASSIFIER_FILE)
 
 
 def _digest(content: object) -> str:

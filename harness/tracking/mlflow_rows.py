@@ -26,9 +26,10 @@ from mlflow.entities import Metric, Run
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
+from harness.core.from_dict import from_dict
 from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import MetricLog, MetricPoint, Record, parse_record
+from harness.tracking.records import MetricLog, MetricPoint, Record
 from harness.tracking.results import Results, list_scores
 
 ROW_TAG = "harness.row"  # identifies a row by cell, seed and evaluation, because users may rename rows
@@ -38,8 +39,7 @@ CURRENT = "yes"
 NOT_DEFINED = "no: not in the present definition"
 IS_CURRENT = f"tags.`{CURRENT_TAG}` = '{CURRENT}'"
 ROLES = ("encoder", "evaluation")
-# How many points of its curves a row has received. In version 0.4, `harness.points` counted them without thinning.
-POINTS_TAG = "harness.thinned_points"
+POINTS_TAG = "harness.thinned_points"  # how many points of its curves a row has received
 STEP_GROWTH = 1.05  # a brief point is sent if its step is at least this multiple of the step of the last point sent
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
 OUTDATED_TAG = "harness.outdated"  # keys of outdated runs, which only the sender can check against the datasets
@@ -215,7 +215,7 @@ def unpack_records(run: Run) -> list[Record]:
     records, _ = json.JSONDecoder().raw_decode("".join(parts) or "[]")  # longer records may have left parts behind
     if not isinstance(records, list):
         raise ValueError("expected a list of records")
-    return [parse_record(record) for record in records]
+    return [from_dict(Record, record) for record in records]
 
 
 # Comparing with what MLflow has
@@ -239,7 +239,7 @@ def is_complete(run: Run | None, row: Row) -> bool:
     if run is None:
         return False
     has_scores = row.scores.keys() <= run.data.metrics.keys()
-    has_parameters = row.list_parameters().keys() <= run.data.params.keys()  # a setting may have been renamed since
+    has_parameters = row.list_parameters().keys() <= run.data.params.keys()
     has_tags = row.tags.items() <= run.data.tags.items()
     return bool(has_scores and has_parameters and has_tags and run.info.status == row.status)
 

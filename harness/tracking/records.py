@@ -278,23 +278,8 @@ def add_checksum(record: Record) -> dict[str, Any]:
     return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
 
 
-def parse_record(values: object) -> Record:
-    """Convert JSON data to a record; the formats of earlier versions are accepted too."""
-    if isinstance(values, dict):
-        values = dict(values)
-        if "losses" in values:
-            values["deaths_in_a_row"] = values.pop("losses")
-        if values.get("state") == "stopped":  # earlier versions stored `rivals` only as the last word of the error
-            values.setdefault("rivals", str(values.get("error")).rpartition(" ")[2])
-    return from_dict(Record, values)
-
-
 def read_record_file(path: Path) -> Record | None:
-    """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
-
-    Records of earlier versions have no checksum and are accepted. A corrupted checksum field name cannot be mistaken
-    for an absent checksum, because unknown fields are rejected.
-    """
+    """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged."""
     try:
         content = read_file(path)
     except FileNotFoundError:
@@ -304,9 +289,9 @@ def read_record_file(path: Path) -> Record | None:
     try:
         values = json.loads(content)
         checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
-        record = parse_record(values)
-        if checksum is not None and checksum != _compute_checksum(values):
-            raise ValueError("checksum mismatch: the file has changed since it was written")
+        record = from_dict(Record, values)
+        if checksum != _compute_checksum(values):
+            raise ValueError("checksum mismatch: the file has changed, or another version of the harness wrote it")
     except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
         raise RecordError(
             f"{path} is not a valid record ({error})",

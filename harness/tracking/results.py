@@ -152,5 +152,5 @@ def read_results(runs: RunsFolder, keys: Iterable[str] = (), *, warn: Callable[[
 
 
 def list_scores(record: Record) -> dict[str, float]:
-    """Return a run's results and its validation score, which older records store only in `selection`."""
+    """Return a run's results and its validation score, which `selection` stores."""
     return record.validation_score | record.results

@@ -21,11 +21,11 @@ from typing import Any, BinaryIO
 
 from harness.core.errors import ConfigError
 from harness.core.files import write_durably
-from harness.core.from_dict import StructureError
+from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import PACKAGE_FOLDER, display_path
 from harness.core.version import VERSION
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import MetricPoint, Record, parse_record
+from harness.tracking.records import MetricPoint, Record
 from harness.tracking.results import Results
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
@@ -66,7 +66,7 @@ class ResultsFile(Results):
         data = self._part(key, "record")
         if data is not None and key not in self._records:
             try:
-                self._records[key] = parse_record(data)
+                self._records[key] = from_dict(Record, data)
             except StructureError as error:
                 raise ConfigError(
                     f"{display_path(self._path)}: runs.{key}.record.{error}; export the results again"
@@ -215,7 +215,6 @@ def _read_checked(path: Path) -> dict[str, Any]:
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
             " use the version that wrote it"
         )
-    raw.setdefault("versions", {})  # not written before version 0.5
     for name, kind in _HEADER_FIELDS.items():
         if not isinstance(raw.get(name), kind):
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")

@@ -28,7 +28,7 @@ _DAMAGE_ERRORS = (
     pickle.UnpicklingError,
     zipfile.BadZipFile,
 )
-FORMAT = 2  # increase it when the code can no longer load the checkpoints of earlier versions
+FORMAT = 3  # increase it when the content of checkpoints changes
 _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
@@ -63,8 +63,8 @@ class Checkpoints:
     def latest(self) -> tuple[int, dict[str, Any]] | None:
         """Load the newest intact checkpoint to the memory of the CPU.
 
-        If a checkpoint is damaged, warn and skip it. If it has another format, warn and return None. If it cannot be
-        read, raise OSError, because it may be intact, and the next save would delete it.
+        If a checkpoint is damaged, warn and skip it. If it has another format, raise DataError, and if it cannot be
+        read, raise OSError: it may be intact, and the next save would delete it.
 
         Networks and optimizers copy the loaded values to their own device. Values such as Adam's step count stay on the
         CPU, because reading them from the GPU would delay every step.
@@ -74,8 +74,8 @@ class Checkpoints:
             try:
                 saved = _load(content)
                 if saved.get("format") != FORMAT:
-                    self._warn(f"{path} was written by another version of the harness; the run starts again")
-                    return None
+                    remedy = "finish the run with that version, or start it again with --redo-changed"
+                    raise DataError(f"{path} was written by another version of the harness", remedy)
                 return int(saved["step"]), saved["state"]
             except _DAMAGE_ERRORS as error:
                 if "can't allocate memory" in str(error):

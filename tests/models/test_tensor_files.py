@@ -33,12 +33,12 @@ def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
     assert raised.value.__context__ is None, "safetensors reads the file, so only its hash shows the change"
 
 
-def test_files_without_a_hash(tmp_path: Path) -> None:
-    """Check that a file of an earlier version, which contains no hash, is compared only with a hash from the caller."""
+def test_a_file_without_a_hash_needs_one_from_the_caller(tmp_path: Path) -> None:
     tensors = {"weight": torch.arange(8.0)}
     path = tmp_path / "encoder.safetensors"
     save_file(tensors, path)
-    assert torch.equal(load_tensors(path, "")["weight"], tensors["weight"])
+    with raises_naming(DataError, path, "train it again"):
+        load_tensors(path, "train it again")
     assert torch.equal(load_tensors(path, "", tensors_sha256(tensors))["weight"], tensors["weight"])
     with raises_naming(DataError, path):
         load_tensors(path, "", "0" * 64)

@@ -6,7 +6,7 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
@@ -76,19 +76,12 @@ def test_evaluations_of_a_diverged_run_have_diverged(
     assert statuses(plan, "simclr") == ("missing", "missing")
 
 
-@pytest.mark.parametrize(
-    "facts",
-    [{"rivals": "mine:byol:0"}, {"error": "stopped early among the trials of mine:byol:0"}],
-    ids=["present", "earlier version"],
-)
 def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
-    facts: dict[str, str], write: Writing, two_cells: ExpandedTable, runs: RunsFolder
+    write: Writing, two_cells: ExpandedTable, runs: RunsFolder
 ) -> None:
     spec = two_cells.replicates[0].encoder
     record = write(spec, "stopped")
-    values = asdict(record)
-    del values["rivals"]
-    runs.record_file(record.key).write_text(json.dumps(values | facts))
+    runs.write(replace(record, rivals="mine:byol:0"))
     found = [read_status(runs, record.key, spec, rivals=rivals) for rivals in ("mine:byol:0", "other:byol:0", "")]
     assert found == ["stopped", "interrupted", "interrupted"]
 

@@ -50,16 +50,6 @@ def find_attempt() -> Path:
     return folder
 
 
-def imitate_version_0_4() -> None:
-    """Delete what this version has not written: the classifier's file, and the digest of the test split."""
-    (find_attempt() / "classifier.safetensors").unlink(missing_ok=True)
-    file = find_attempt() / "record.json"
-    record = json.loads(file.read_text())
-    del record["checksum"]
-    record["inputs"].pop("scored", None)
-    file.write_text(json.dumps(record))
-
-
 @pytest.mark.parametrize(("recipe", "metric"), [SUPERVISED, ONLINE])
 def test_a_classifier_is_scored_again_without_training(
     recipe: str, metric: str, capsys: pytest.CaptureFixture[str]
@@ -90,21 +80,11 @@ def test_a_classifier_is_scored_again_without_training(
     assert read_plan("mine")["to_run"] == 0
 
 
-def test_an_old_supervised_run_is_scored_again_from_its_last_state() -> None:
-    recipe, metric = SUPERVISED
-    run_here(recipe, *SETTINGS)
-    expected = read_result(metric)
-    imitate_version_0_4()
-    assert read_result(metric) == ("outdated", None)
-    with watch_updates() as updates:
-        run_here("mine")
-    assert (updates, read_result(metric)) == ([], expected)
-
-
-def test_an_old_run_without_a_classifier_keeps_all_but_its_score() -> None:
+def test_a_run_without_a_classifier_keeps_all_but_its_score() -> None:
     recipe, metric = ONLINE
     run_here(recipe, *SETTINGS)
-    imitate_version_0_4()
+    (find_attempt() / "classifier.safetensors").unlink()
+    prepare_digits(has_wrong_test_labels=True)
     assert read_result(metric) == ("outdated", None)
     assert read_result("pretrain.loss")[0] == "done"
     assert read_plan("mine")["to_run"] == 0

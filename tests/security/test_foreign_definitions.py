@@ -64,7 +64,7 @@ def describe_method(recipe: dict[str, Any]) -> dict[str, str]:
 
 def write_results(definition: str, name: str = "theirs") -> Path:
     """Write a results file with one definition, whose digest is correct."""
-    head = {"form": FORMAT_VERSION, "commit": "c", "uri": "", "runs": {}}
+    head = {"form": FORMAT_VERSION, "commit": "c", "versions": {}, "runs": {}}
     path = Path("results.json")
     path.write_text(json.dumps(head | {"definitions": {name: _export_definition(name, definition)}}))
     return path

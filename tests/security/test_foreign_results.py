@@ -15,7 +15,7 @@ from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
 from tests.support.messages import raises_naming
 
 KEY = "a" * 16
-HEAD = {"form": FORMAT_VERSION, "commit": "c", "definitions": {}}
+HEAD = {"form": FORMAT_VERSION, "commit": "c", "versions": {}, "definitions": {}}
 
 
 def written(path: Path, run: Any) -> Path:

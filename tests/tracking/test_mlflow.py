@@ -167,24 +167,6 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
 
 
 @pytest.mark.slow
-def test_a_curve_that_version_0_4_has_begun_to_send_is_continued(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    (replicate,) = write_sweep((0.1,), finished=False).replicates
-    write_run(site.runs, replicate.encoder, "running", updates=())
-    log = site.runs.metric_log(replicate.encoder_key)
-    log_long_training(log, 0, REPORT_EVERY)
-    with monkeypatch.context() as patch:
-        patch.setattr("harness.tracking.mlflow_rows.STEP_GROWTH", 1)
-        patch.setattr("harness.tracking.mlflow_rows.POINTS_TAG", "harness.points")
-        patch.setattr("harness.tracking.mlflow.POINTS_TAG", "harness.points")
-        assert main(SYNC) == 0
-    log_long_training(log, REPORT_EVERY, 2 * REPORT_EVERY)
-    assert main(SYNC) == 0
-    assert read_history(site, "pretrain.spread") == [(REPORT_EVERY, 1.0), (2 * REPORT_EVERY, 1.0)]
-    losses = read_history(site, "pretrain.loss")
-    assert len(losses) == len(set(losses))
-
-
-@pytest.mark.slow
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
     replicates = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).replicates

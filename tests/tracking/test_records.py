@@ -112,10 +112,11 @@ def test_the_remedy_for_a_record_keeps_the_checkpoints(runs: RunsFolder, record:
     assert (second.folder / "checkpoints" / "checkpoint-000000010.pt").read_bytes() == b"ten"
 
 
-def test_a_record_without_a_checksum_is_read(runs: RunsFolder, record: Make) -> None:
+def test_a_record_without_a_checksum_is_refused(runs: RunsFolder, record: Make) -> None:
     runs.run_folder(KEY).mkdir(parents=True)
     runs.record_file(KEY).write_text(json.dumps(asdict(record())))
-    assert runs.read(KEY) == record()
+    with raises_naming(RecordError, runs.record_file(KEY)):
+        runs.read(KEY)
 
 
 @pytest.mark.slow

@@ -138,11 +138,6 @@ def test_definitions_travel_in_the_file(live: Results, tmp_path: Path) -> None:
             ResultsFile(path)
 
 
-def test_the_finished_runs_of_an_earlier_version_are_read() -> None:
-    old = ResultsFile(Path(__file__).parents[2] / "docs/results/caltech101.json.gz")
-    assert {record.deaths_in_a_row for record in old.finished(old.keys())} == {0}
-
-
 class Curve(MemoryStore):
     """The results of a single run, with the given metric values."""
 

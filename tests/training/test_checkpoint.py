@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 import torch
 
+from harness.core.errors import DataError
 from harness.training.checkpoint import Checkpoints
-from tests.support.messages import mentions
+from tests.support.messages import raises_naming
 
 
 def names(folder: Path) -> list[str]:
@@ -128,7 +129,6 @@ def test_a_tensor_that_is_listed_wrongly_is_not_read(tmp_path: Path, field: int,
 def test_a_checkpoint_of_another_version_is_not_loaded(tmp_path: Path) -> None:
     for step in (1, 2):
         torch.save({"step": step, "state": {"networks": []}}, tmp_path / f"checkpoint-{step:09d}.pt")
-    warnings: list[str] = []
-    assert Checkpoints(tmp_path, warnings.append).latest() is None
-    (line,) = warnings  # damaged files would get a warning each
-    assert mentions(line, "checkpoint-000000002.pt")
+    with raises_naming(DataError, tmp_path / "checkpoint-000000002.pt", "--redo-changed"):
+        Checkpoints(tmp_path).latest()
+    assert len(list(tmp_path.iterdir())) == 2

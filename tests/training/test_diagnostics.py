@@ -89,7 +89,7 @@ def test_rafts_columns_follow_its_definitions(digits: Dataset) -> None:
         assert reported[uniform] == pytest.approx(expected_uniformity, rel=1e-4)
 
 
-def test_a_mean_that_an_older_checkpoint_did_not_begin_is_no_result(digits: Dataset) -> None:
+def test_a_metric_that_is_missing_in_some_steps_has_no_mean(digits: Dataset) -> None:
     with closing(Pretraining(mechanism_spec("raft"), digits, Ranks.join(8, 8))) as task:
         feed = task.feed(0)
         task.update(0, next(feed))

@@ -94,15 +94,3 @@ def test_clipped_lars_neither_scales_nor_decays_a_layer_with_a_zero_norm(weight:
     w = torch.full((3, 2), weight)
     g = torch.full((3, 2), gradient)
     torch.testing.assert_close(one_step(w, g, weight_decay=0.5, clip_lr=True), w - g)
-
-
-def test_a_checkpoint_without_clip_lr_resumes_unclipped() -> None:
-    w = torch.randn(7, 5)
-    weight = nn.Parameter(w.clone())
-    weight.grad = torch.randn(7, 5)
-    optimizer = LARS([weight], lr=0.5, weight_decay=0.0)
-    state = optimizer.state_dict()
-    del state["param_groups"][0]["clip_lr"]
-    optimizer.load_state_dict(state)
-    optimizer.step()
-    torch.testing.assert_close(weight.detach(), w - 0.5 * 1e-3 * w.norm() / weight.grad.norm() * weight.grad)

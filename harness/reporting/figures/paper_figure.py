@@ -117,15 +117,13 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
 
 def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
     """Return notes on collapsed, missing or shared results, and on where the changed settings are listed."""
-    is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported", "unmeasured"])
+    is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported"])
     is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
         "Collapsed in at least one seed": ours["collapsed"] > 0,
         "Diverged in at least one seed": ours["diverged"] > 0,
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),
-        "Uniformity is not shown for runs of version 0.4, which measured it differently": ours["status"]
-        == "unmeasured",
         "Points that share a run with another point": is_shared & ours["y"].notna(),
     }
     names = {table: tables[table].layout.cell_names() for table in ours["table"].unique()}

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 import torch
-from safetensors.torch import save_file
 
 from harness.data.preparation.prepare import prepare_dataset
 from harness.evaluation.knn.spec import KnnSpec
@@ -22,6 +21,7 @@ from harness.evaluation.logistic.spec import LogisticSpec, RegularisationRange
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
@@ -134,7 +134,7 @@ def test_an_encoder_with_nan_weights_has_diverged(
     subject = write_spec(runs, tiny[0])
     state = {name: value.contiguous() for name, value in ResNet(*tiny[0].architecture).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
-    save_file(state, runs.attempt_folder(subject) / "encoder.safetensors")
+    save_tensors(runs.attempt_folder(subject) / "encoder.safetensors", state)
     record = execute_run(write_spec(runs, logistic(subject=subject)), place)
     assert record.state == "diverged"
     assert mentions(record.error, 1097, runs.attempt_folder(subject) / FEATURES_FOLDER)  # all training images

@@ -11,13 +11,14 @@ import pytest
 import torch
 import torchvision
 from safetensors import safe_open
-from safetensors.torch import load_file, save_file
+from safetensors.torch import load_file
 from torch import nn
 
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.exporting import export_encoder
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
 from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.kinds import parse_spec
@@ -88,7 +89,7 @@ def test_a_trained_encoder_is_exported(
         export_encoder(key, "safetensors", None, here.runs, silent)
     hold(key)
     state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
-    save_file(state, runs.attempt_folder(key) / "encoder.safetensors")
+    save_tensors(runs.attempt_folder(key) / "encoder.safetensors", state)
     export_encoder(key, "safetensors", None, here.runs, silent)
     with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
         facts = file.metadata()

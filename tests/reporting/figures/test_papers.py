@@ -33,7 +33,6 @@ from tests.support.generated_results import (
     generated_score,
 )
 from tests.support.latex import compile_latex, needs_pdflatex
-from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction
 from tests.support.tiers import soak_except
 
@@ -83,7 +82,6 @@ def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("figure", ["raft4", "raft5"])
 def test_the_uniformity_of_projections_is_never_drawn(figure: str) -> None:
-    """Check that runs of version 0.4 keep their other panels, and that a note explains the gap."""
     selection = select(figure, seeds=1)
     results = GeneratedResultsWithRecords(selection.expansions)
     for key, record in results.records.items():
@@ -93,8 +91,6 @@ def test_the_uniformity_of_projections_is_never_drawn(figure: str) -> None:
     drawing = draw(selection, results=results)
     ours = read_points(drawing, of="ours")
     assert ours["y"].isna().equals(ours["y_title"] == "Uniform loss")
-    assert any(mentions(note, "0.4") for note in drawing.notes)
-    assert "--redo-changed" not in str(drawing.notes), "advice belongs on the terminal"
 
 
 def test_the_published_points_of_figure_3b_are_differences_within_a_method() -> None:
