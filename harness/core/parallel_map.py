@@ -7,6 +7,8 @@ import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 from typing import TypeVar
 
 Item = TypeVar("Item")
@@ -15,13 +17,22 @@ Result = TypeVar("Result")
 # number of results that are computed in advance for each thread, so that other threads continue while one processes a
 # large image
 PREFETCH_PER_THREAD = 8
+CGROUP_FOLDER = Path("/sys/fs/cgroup")  # a container sees its own limits here
+# the files with the CPU time that a container may use per period, and the period, in cgroups v2 and v1
+CPU_QUOTA_FILES = (("cpu.max",), ("cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us"))
 
 
 def usable_cores() -> int:
-    """Return the number of CPU cores that this process may use."""
-    if hasattr(os, "sched_getaffinity"):  # macOS lacks sched_getaffinity
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
+    """Return the number of CPU cores that this process may use, also within a container's CPU quota."""
+    if not hasattr(os, "sched_getaffinity"):  # macOS
+        return os.cpu_count() or 1
+    cores = len(os.sched_getaffinity(0))
+    for files in CPU_QUOTA_FILES:
+        with suppress(OSError, ValueError):  # the other version of cgroups, or the quota `max`
+            quota, period = map(int, " ".join((CGROUP_FOLDER / file).read_text() for file in files).split())
+            if quota > 0:
+                return min(cores, max(1, quota // period))
+    return cores
 
 
 def parallel_map(work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
