@@ -14,7 +14,7 @@ from harness.config.experiment import saved_names
 from harness.config.names import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import print_line
-from harness.planning.site import check_site_writable, read_site
+from harness.planning.site import check_data_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
 from harness.study.inputs import Importer
@@ -101,7 +101,6 @@ def check_job(
     from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
     site = read_site()
-    check_site_writable(site)
     chosen = prepare_command.PrepareOptions(**options)
     datasets = _list_datasets(targets, profile, download, chosen)
     names = [prepare_command.name_dataset(one, chosen, site.data) for one in datasets]
@@ -115,6 +114,8 @@ def check_job(
     ]
     if not to_do and at_hand != names:
         raise DataError("no job was submitted, because none of the missing datasets could be downloaded")
+    if to_do and not chosen.check:
+        check_data_writable(site.data)
     return JobCommand(words) if to_do else None
 
 

@@ -113,9 +113,11 @@ def _substitute_variables(document: YamlDocument, key: str, text: str) -> str:
 
     def read_variable(match: re.Match[str]) -> str:
         name = match[1]
-        if not os.environ.get(name):
-            raise document.error(key, f"{name} is not set in the environment")
-        return os.environ[name]
+        if os.environ.get(name):
+            return os.environ[name]
+        if key == "scratch":  # the job reads this file again, and only the job uses the folder
+            return match[0]
+        raise document.error(key, f"{name} is not set in the environment")
 
     return _VARIABLE_REFERENCE.sub(read_variable, text)
 

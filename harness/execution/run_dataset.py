@@ -35,6 +35,7 @@ from harness.training.distributed import gather_objects
 CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
 WAIT_SECONDS = 0.5  # seconds to wait before looking again whether a copy is complete
 MAX_BYTES_IN_MEMORY = 10**9  # larger files are not copied to a folder that is kept in memory, as /tmp often is
+MAX_RESERVE_BYTES = 20 * 10**9  # copies leave a tenth of the disk free, up to this size, for Ray and for other jobs
 
 
 def open_run_dataset(name: str, context: RunContext, observer: RunObserver) -> Dataset:
@@ -256,6 +257,8 @@ def _is_in_memory(folder: Path) -> bool:
 
 
 def _check_space(needed: int, folder: Path) -> None:
-    free = shutil.disk_usage(folder).free
-    if needed > free:
-        raise NoCopyError(f"it needs {format_bytes(needed)}, and only {format_bytes(free)} are free there")
+    disk = shutil.disk_usage(folder)
+    reserve = min(disk.total // 10, MAX_RESERVE_BYTES)
+    if needed + reserve > disk.free:
+        problem = f"it needs {format_bytes(needed)}, and only {format_bytes(disk.free)} are free there"
+        raise NoCopyError(f"{problem}, of which {format_bytes(reserve)} must stay free")

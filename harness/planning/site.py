@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -82,10 +83,9 @@ def read_site() -> Site:
     )
 
 
-def check_site_writable(site: Site) -> None:
-    """Raise ConfigError if results cannot be written, so that the user learns this before hours of training."""
-    check_home_writable(site.home)
-    _check_folder_writable(site.data, f"HARNESS_DATA={site.data}", "set it to another folder")
+def check_data_writable(data: Path) -> None:
+    """Raise ConfigError if no dataset can be prepared in this folder; runs only read it."""
+    _check_folder_writable(data, f"HARNESS_DATA={data}", "set it to another folder")
 
 
 def check_home_writable(home: Path) -> None:
@@ -134,9 +134,10 @@ def _local_tracking_uri(home: Path) -> str:
 def _parse_scratch(setting: SiteSetting | None) -> str:
     if setting is None:
         return ""
-    if not Path(setting.text).is_absolute():
+    folder = os.path.expandvars(setting.text)
+    if not folder.startswith(("/", "${")):  # a variable such as ${SLURM_TMPDIR} is set only inside a job
         raise setting.error("must be the absolute path of a folder that exists on every node")
-    return setting.text
+    return folder
 
 
 def _parse_count(setting: SiteSetting | None) -> int | None:

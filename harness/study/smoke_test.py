@@ -17,7 +17,7 @@ from harness.launch.smoke_test import FullRuns
 from harness.planning.estimate import plan_runs
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, run_title
-from harness.planning.site import Site, check_site_writable, check_tables_writable
+from harness.planning.site import Site, check_home_writable, check_tables_writable
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.base import EncoderSpec
@@ -45,7 +45,7 @@ def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResul
     profile = selection.profile
     site = real.smoke_test
     folder = report_folder(f"{profile}-smoke-test")
-    check_site_writable(real)
+    check_home_writable(real.home)
     check_tables_writable(folder)
     once = [one.with_first_seeds(1) for one in selection.requested]
     short = shorten_for_smoke_test(once)

@@ -228,7 +228,11 @@ def test_a_damaged_dataset_is_detected_while_copying(
 
 
 def full(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
-    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(total=1000, free=1000))
+
+
+def nearly_full(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
+    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(total=10**12, free=10**9))
 
 
 def absent(_monkeypatch: pytest.MonkeyPatch, scratch: Path) -> None:
@@ -246,6 +250,7 @@ def filled_meanwhile(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
     ("trouble", "why"),
     [
         (full, ["2.4 MB", "0.0 MB"]),
+        (nearly_full, ["2.4 MB", "20.0 GB"]),
         (absent, []),
         (filled_meanwhile, ["No space left on device"]),
     ],
@@ -321,7 +326,7 @@ def test_an_interrupted_copy_is_continued(
     assert stopped.beton_path("train") == original
     dataset = opened()
     change(original, 1)  # a copy that read the middle again would be refused
-    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(free=len(content) // 2))
+    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(total=0, free=len(content) // 2))
     assert dataset.beton_path("train").read_bytes() == content
     assert copies(scratch) == ["train.beton"]
 

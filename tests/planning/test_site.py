@@ -108,6 +108,16 @@ def test_a_site_file_can_use_environment_variables(file: Path) -> None:
     assert told["ray_address"].text == "auto"
 
 
+@pytest.mark.parametrize("in_file", [True, False])
+def test_scratch_may_name_a_variable_that_only_a_job_has(file: Path, in_file: bool) -> None:
+    file.write_text("scratch: ${JOB_DISK}/copies\n")
+    setting = {"HARNESS_SITE": str(file)} if in_file else {"HARNESS_SCRATCH": "${JOB_DISK}/copies"}
+    with variables(**setting):
+        assert read_site().scratch == "${JOB_DISK}/copies"
+    with variables(**setting, JOB_DISK="/local/17"):
+        assert read_site().scratch == "/local/17/copies"
+
+
 @pytest.mark.parametrize(
     ("content", "line", "names"),
     [

@@ -14,4 +14,4 @@ def mount_small_disk(folder: Path, megabytes: int) -> Iterator[Path]:
     if mounted.returncode != 0:
         pytest.skip("only root may mount a small file system")
     yield folder
-    subprocess.run(["umount", str(folder)], check=True)
+    subprocess.run(["umount", "--lazy", str(folder)], check=True)  # a dataset may still be memory-mapped

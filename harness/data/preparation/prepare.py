@@ -143,6 +143,8 @@ def prepare_custom_dataset(
     if may_rename and (directory / name).exists() and find_dataset(name, directory) != facts:
         digest = hashlib.sha256(f"{facts.split_id} {facts.store}".encode()).hexdigest()
         name = f"{name}-{digest[:6]}"
+    if find_dataset(name, directory) == facts and (manifest := _existing_manifest(name, directory, say)):
+        return manifest  # without the lock, because the folder may be read-only
     with lock_dataset(name, directory, say) as staging:
         if staging.final.exists() and find_dataset(name, directory) != facts:
             problem = f"{staging.final} already exists and was prepared from different images or splits"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import tempfile
 import uuid
@@ -23,7 +24,10 @@ TAKEN_FILE = Path("taken", "file")  # the driver writes this file into the probe
 def check_storage(workers: Sequence[Worker], site: Site) -> list[Finding]:
     one_a_node = [worker for worker in workers if worker.gpu in (None, 0)]
     findings = _check_shared_folder(one_a_node, "HARNESS_HOME", site.home, try_leases)
-    findings += _check_shared_folder(one_a_node, "HARNESS_DATA", site.data, try_writing)
+    if site.data.is_dir() and not os.access(site.data, os.W_OK):
+        findings += _check_read_only_data(one_a_node, site.data)
+    else:
+        findings += _check_shared_folder(one_a_node, "HARNESS_DATA", site.data, try_writing)
     if site.scratch:
         findings += _check_scratch(one_a_node, site.scratch)
     return merge_nodes(findings)
@@ -43,6 +47,13 @@ def _check_shared_folder(
     findings = [replace(failure, found=f"{variable}: {failure.found}") for failure in failures]
     successes = [Finding("ok", "storage", worker.host, f"{variable} is shared and writable") for worker in answers]
     return successes + findings
+
+
+def _check_read_only_data(workers: Sequence[Worker], folder: Path) -> list[Finding]:
+    """Check that every node can list the datasets, which is enough once they are prepared."""
+    remedy = f"mount HARNESS_DATA at {folder} on all nodes"
+    answers, failures = ask_workers(dict.fromkeys(workers, partial(os.listdir, folder)), "storage", remedy)
+    return [Finding("ok", "storage", worker.host, "HARNESS_DATA is read-only") for worker in answers] + failures
 
 
 def create_probe(folder: Path) -> Path:

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from PIL import Image
 
+from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import pretrain
 from harness.execution.context import RunContext
 from harness.execution.run import DiskFullError, execute_run
 from harness.execution.run_observer import RunObserver
-from harness.planning.site import check_site_writable, read_site
+from harness.planning.site import check_home_writable, read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import Checkpoints
@@ -89,4 +92,24 @@ def test_a_read_only_results_directory_is_named_before_any_training(
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
     with raises_naming(ConfigError, f"HARNESS_HOME={small / 'home'}", "Read-only file system"):
-        check_site_writable(read_site())
+        check_home_writable(read_site().home)
+
+
+@pytest.mark.slow
+def test_prepared_datasets_may_be_read_only(
+    small: Path, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HARNESS_DATA", str(small))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    shutil.copytree(data / "digits", small / "digits")
+    (tmp_path / "photos").mkdir()
+    for shade in range(40):
+        Image.new("RGB", (8, 8), (shade, 0, 0)).save(tmp_path / "photos" / f"{shade}.png")
+    prepare_photos = ["prepare", "photos", "--imagefolder", str(tmp_path / "photos"), "--no-labels"]
+    assert main(prepare_photos) == 0
+    subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
+
+    assert main(prepare_photos) == 0
+    assert main(["run", "byol", "--set=epochs=1", "--evaluate=knn", "--seeds=1", "--debug"]) == 0
+    assert main(["prepare", "cifar10", "--synthetic"]) == 2
+    assert "HARNESS_DATA" in capsys.readouterr().err.splitlines()[-1]
