@@ -85,7 +85,7 @@ spec:
                 lifecycle: # when the cluster is deleted, its runs get time to save their progress
                   preStop: {exec: {command: [sleep, "40"]}}
                 resources:
-                  limits: {cpu: "96", memory: 480Gi, nvidia.com/gpu: "8"}
+                  limits: {cpu: "88", memory: 480Gi, nvidia.com/gpu: "8"} # Kubernetes keeps some of a node's 96 CPUs
                 securityContext: *confined
                 volumeMounts:
                   - {name: home, mountPath: /harness}
