@@ -15,14 +15,14 @@ PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
 from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
 $(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 job_option = $(if $(call from_command_line,$(1)),--$(2)='$($(1))')
-JOB = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
+SLURM_OPTIONS = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
   $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
-  $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
+  $(call job_option,JOBS,jobs) $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
 HARNESS = exec .venv/bin/harness
 # The prerequisites of the tables $(1). With the laptop profile, these tables and all figures use only the digits and need no FFCV.
 DIGITS_TABLES = 1 1a 1b 2 2a 2b 5 5a 5b 6 7 8 9 14% 15% 16 17 18 19 20 21 22 extras fractions% raft% simclr_steps figure%
-may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(JOB))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
+may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(SLURM_OPTIONS))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
 needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
 
 .DEFAULT_GOAL := help
@@ -36,7 +36,7 @@ help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z0-9% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo; echo "List all tables, figures and profiles: .venv/bin/harness list"
 	@echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_DEVICES"
-	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
+	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS JOBS TIME SBATCH"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
@@ -52,16 +52,16 @@ setup: ## create .venv with all dependencies, including FFCV; rerun it to instal
 
 ##@ Make tables and figures
 table%: $$(call needs,$$*) ## train and evaluate what a table such as table5b still needs, then print the table
-	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
+	@$(HARNESS) run $@ $(OPTIONS) $(SLURM_OPTIONS)
 
 figure%: $(call needs) ## train and evaluate what a figure such as figure3a still needs, then draw the figure
-	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
+	@$(HARNESS) run $@ $(OPTIONS) $(SLURM_OPTIONS)
 
 tables: $(call needs,$(or $(TABLES),all)) ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
-	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(JOB)
+	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
 
 figures: $(call needs) ## make all figures
-	@$(HARNESS) run figures $(OPTIONS) $(JOB)
+	@$(HARNESS) run figures $(OPTIONS) $(SLURM_OPTIONS)
 
 ##@ Plan and test before a long sweep
 # Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
@@ -69,17 +69,17 @@ plan-table% plan-figure%: $(call needs) ## estimate the cost of a table or figur
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
 smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) ## try each type of run in a table for a few steps, and report problems
-	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS) $(JOB)
+	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS) $(SLURM_OPTIONS)
 
 rehearse-%:
 	$(error `make $@` has been renamed; run `make smoke-test-$*`)
 
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
-	@$(HARNESS) run experiments/accept_cifar10.yaml --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
+	@$(HARNESS) run experiments/accept_cifar10.yaml --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 
 # Read PROFILE only from the command line: a PROFILE in the environment is meant for the tables.
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
+	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 
 plan: $(call needs) ## estimate the cost of all tables without running anything [GPU=h100] [GPUS=64]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
@@ -102,7 +102,7 @@ status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
 doctor: $(call needs,$(or $(TABLES),all)) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
-	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(JOB)
+	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
 
 sync: .venv/ready ## send all records and metrics to MLflow
 	@$(HARNESS) mlflow sync

@@ -8,6 +8,9 @@
 #SBATCH --no-kill
 #SBATCH --open-mode=append
 set -euo pipefail
+# One job of an array has the id of the whole array, so SLURM's commands must get the form ARRAY_INDEX.
+job=$SLURM_JOB_ID
+[ -z "${SLURM_ARRAY_JOB_ID:-}" ] || job=${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID
 
 say() { printf 'slurm: %s\n' "$*"; }
 fail() { say "$*" && exit 2; }
@@ -58,10 +61,19 @@ run_ray() {
 # For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format. Unless a job step requests
 # exactly these GPUs, SLURM 22.05 rejects the step or gives it fewer.
 gpus_on() {
-  scontrol --details show job "$SLURM_JOB_ID" | sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' |
+  scontrol --details show job "$job" | sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' |
     while read -r nodes count; do
       if grep -qxF "$1" <(scontrol show hostnames "$nodes"); then echo "${SLURM_GPUS%"${SLURM_GPUS##*:}"}$count"; fi
     done
+}
+
+# Keep the waiting jobs of this array off this node, which is now free and would otherwise get one after another.
+exclude_node() {
+  local excluded
+  excluded=$(squeue --noheader --jobs="$SLURM_ARRAY_JOB_ID" --format=%x | grep -v '^(null)$' | xargs -rn1 scontrol show hostnames)
+  excluded=$(xargs -n1 <<<"$excluded $SLURMD_NODENAME" | sort -u | paste -sd,)
+  say "the waiting jobs of this array now avoid $excluded"
+  scontrol update JobId="$SLURM_ARRAY_JOB_ID" ExcNodeList="$excluded" &>/dev/null # reports an error for each running job
 }
 
 # Run a command, and send it SIGTERM if the job must stop or Ray has exited. Only the command can tell its runs to checkpoint.
@@ -85,7 +97,7 @@ if [ -z "${HARNESS_LAUNCHER:-}" ]; then
   command -v harness >/dev/null || fail "$PWD has no .venv; submit from the checkout, or activate the harness's environment"
   command -v "$1" >/dev/null || fail "$1: command not found; give the full command, for example: make table5b PROFILE=imagenet"
 fi
-say "job $SLURM_JOB_ID on $SLURM_JOB_NODELIST${SLURM_RESTART_COUNT:+, restart $SLURM_RESTART_COUNT}"
+say "job $job on $SLURM_JOB_NODELIST${SLURM_RESTART_COUNT:+, restart $SLURM_RESTART_COUNT}"
 ulimit -Sn "$(ulimit -Hn)" # Ray needs a connection for each process; srun passes the limit on
 RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
 # Without a token, anyone who can reach Ray could execute code as this user. The token is never written to a file.
@@ -95,7 +107,7 @@ export RAY_ADDRESS RAY_AUTH_TOKEN RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 
 export RAY_prestart_worker_first_driver=0 # Ray would start an idle Python for each core of the first node
 export PYTHONSAFEPATH=1 # no Python process in this job, including Ray's daemons, imports modules from the working directory
 trap 'rm -rf "$folder"' EXIT
-trap ': >"$HARNESS_REQUEUE_FILE"' TERM
+trap ': >>"$HARNESS_REQUEUE_FILE"' TERM
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
@@ -111,14 +123,15 @@ is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || co
 # SLURM would log SIGTERM as an error. srun may wait for ever for the task of a lost node, so the wait is limited.
 for _ in {1..15}; do
   [ -n "$(jobs -pr)" ] || break
-  scancel --signal=USR1 "$SLURM_JOB_ID" 2>/dev/null &
+  scancel --signal=USR1 "$job" 2>/dev/null &
   sleep 1
 done
 
 [ "$code" != 0 ] || exit 0
+is_node_faulty=$(cat "$HARNESS_REQUEUE_FILE" 2>/dev/null)
 if [ ! -e "$HARNESS_REQUEUE_FILE" ]; then
   say "failed with exit code $code"
-elif [ "$(squeue --noheader --jobs="$SLURM_JOB_ID" --format=%T)" != RUNNING ]; then # cancelled and preempted jobs are COMPLETING
+elif [ "$(squeue --noheader --jobs="$job" --format=%T)" != RUNNING ]; then # cancelled and preempted jobs are COMPLETING
   say "cancelled or preempted; submit the same command to resume from the last checkpoints"
   code=143 # the exit code for SIGTERM, even if the command had to be killed after Ray exited
 elif [ "${SLURM_RESTART_COUNT:-0}" -ge 5 ] && [ "$SECONDS" -lt 600 ]; then
@@ -127,6 +140,7 @@ else
   say "requeueing the job"
   rm -rf "$folder"
   trap '' TERM # requeueing ends this job with SIGTERM
-  scontrol requeue "$SLURM_JOB_ID" || say "could not requeue the job; submit the same command to resume"
+  scontrol requeue "$job" || say "could not requeue the job; submit the same command to resume"
 fi
+[ -z "$is_node_faulty" ] || exclude_node
 exit "$code"

@@ -53,7 +53,7 @@ def _print_finding(finding: Finding) -> None:
         print_line(" " * (len(state) + len(subject)) + f"-> {finding.remedy}")
 
 
-def check_job(_gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
+def check_job(_job: object, words: list[str], /, **arguments: Any) -> JobCommand:
     """Validate only the command line; the job itself reports all other problems."""
     del arguments["json"]
     make_study(arguments).status()

@@ -94,7 +94,7 @@ def prepare(targets: Sequence[str], profile: str, download: str | None, **option
 
 
 def check_job(
-    _gpus: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
+    _job: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
 ) -> JobCommand | None:
     """Validate the command and download the files now, because compute nodes often have no internet access."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers

@@ -7,6 +7,7 @@ import shutil
 from argparse import ArgumentParser
 from collections.abc import Callable
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,10 @@ from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice, unique_notices
-from harness.study.job import open_job, record_submission, write_job
+from harness.launch.peers import LeftToPeersError
+from harness.launch.slurm import Job
+from harness.planning.estimate import Estimate
+from harness.study.job import JOBS_FOLDER, open_job, record_submission, write_job
 from harness.study.running import retire_changed_runs
 from harness.study.study import RunsFailedError, Study
 from harness.tracking.cleanup import restore_runs
@@ -32,25 +36,31 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--redo-changed", action="store_true", help="repeat runs from the start if their code has changed"
     )
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
-    parser.add_argument("--job", type=Path, metavar="FOLDER", help="run a job saved by --submit")
-    add_submit_arguments(parser, Submission(check_job))
+    parser.add_argument("--frozen-config", type=Path, metavar="FOLDER", help="run the config that --submit has saved")
+    add_submit_arguments(parser, Submission(check_job, allows_array=True))
     parser.set_defaults(command=run, command_name=parser.prog.split()[-1])
 
 
 @unique_notices()
 def run(
-    command_name: str, debug: bool, redo_changed: bool, yes: bool, job: Path | None, dry_run: bool, **arguments: Any
+    command_name: str,
+    debug: bool,
+    redo_changed: bool,
+    yes: bool,
+    frozen_config: Path | None,
+    dry_run: bool,
+    **arguments: Any,
 ) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
     if dry_run:
         study = _select_study(command_name, arguments)
         print_plan(study, study.plan(), runs=True)
         return 0
-    if job is None:
+    if frozen_config is None:
         return _run_study(_select_study(command_name, arguments), debug, redo_changed, yes)
     if any(value for name, value in arguments.items() if name != "profile"):
-        raise ConfigError("--job: a saved job already has its targets and options", "remove the other arguments")
-    with open_job(job) as saved:
+        raise ConfigError("--frozen-config already has its targets and options", "remove the other arguments")
+    with open_job(frozen_config) as saved:
         return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), debug, redo_changed, yes)
 
 
@@ -65,6 +75,8 @@ def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
+    except LeftToPeersError as end:
+        print_line(f"{end}, and the last job writes the report; `harness status` shows their progress")
     return 0
 
 
@@ -74,7 +86,7 @@ def _confirm_redo(yes: bool) -> bool:
 
 @unique_notices()
 def check_job(
-    gpus: dict[str, Any], words: list[str], /, command_name: str, redo_changed: bool, yes: bool, **arguments: Any
+    job: Job, words: list[str], /, command_name: str, redo_changed: bool, yes: bool, **arguments: Any
 ) -> JobCommand | None:
     """Validate a job before submission and print its cost. If all runs have finished, print the tables instead.
 
@@ -82,23 +94,27 @@ def check_job(
     """
     if arguments.pop("debug"):
         raise ConfigError("--debug needs a terminal, but a batch job has none", "remove --debug or --submit")
-    if arguments.pop("dry_run"):
-        raise ConfigError("--dry-run does not submit a job", "remove --submit, or use `harness plan --gpus N`")
-    if job := arguments.pop("job"):  # it was checked when it was first submitted
+    is_dry_run = arguments.pop("dry_run")
+    if frozen := arguments.pop("frozen_config"):  # it was checked when it was first submitted
         if redo_changed:
-            raise ConfigError("--job: the runs were fixed when the job was submitted", "remove --redo-changed")
-        return JobCommand(words, on_accepted=partial(record_submission, job))
+            raise ConfigError("--frozen-config: the runs were fixed at submission", "remove --redo-changed")
+        return JobCommand(words, on_accepted=partial(record_submission, frozen))
     study = _select_study(command_name, arguments)
-    estimate = study.check(**gpus)
+    if is_dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
+        estimate = study.plan(**job.gpus)
+        _print_job_cost(estimate, job)
+        command = ["run", "--frozen-config", str(study.site.home / JOBS_FOLDER / "DATE-TIME")]
+        return JobCommand(command, needs_gpus=estimate.needs_gpus) if estimate.todo or estimate.later_runs else None
+    estimate = study.check(**job.gpus)
     with ExitStack() as undo:
         if redo_changed:
             retired = retire_changed_runs(estimate.plan, study.site, print_line, partial(_confirm_redo, yes))
             undo.callback(restore_runs, study.site.runs, retired)
-            estimate = study.check(**gpus)
+            estimate = study.check(**job.gpus)
         if not (estimate.todo or estimate.later_runs):
             print_lines(study.run().lines)
             return None
-        print_cost(estimate)
+        _print_job_cost(estimate, job)
         folder = write_job(study.selection, study.site.home)
         undo.callback(shutil.rmtree, folder)
 
@@ -107,11 +123,16 @@ def check_job(
             study.save(estimate.plan)
 
         return JobCommand(
-            ["run", "--job", str(folder)],
+            ["run", "--frozen-config", str(folder)],
             needs_gpus=estimate.needs_gpus,
             on_accepted=save,
             on_refused=undo.pop_all().close,
         )
+
+
+def _print_job_cost(estimate: Estimate, job: Job) -> None:
+    """Print the cost; the time assumes that all jobs of an array start at once."""
+    print_cost(replace(estimate, gpus=estimate.gpus and estimate.gpus * job.count))
 
 
 def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:

@@ -10,6 +10,7 @@ from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import pluralize, print_line
+from harness.launch.slurm import Job
 from harness.planning.plan import Plan, PlannedRun, run_title
 from harness.tracking.records import Record
 
@@ -59,8 +60,8 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     ]
 
 
-def check_job(gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
-    estimate = make_study(arguments, print_line).check(**gpus)
+def check_job(job: Job, words: list[str], /, **arguments: Any) -> JobCommand:
+    estimate = make_study(arguments, print_line).check(**job.gpus)
     print_line("the smoke test tries each type of run for a few steps; cost of the full runs:")
     print_cost(estimate)
     return JobCommand(words, needs_gpus=estimate.needs_gpus)

@@ -15,6 +15,7 @@ from harness.execution.progress_file import read_progress
 from harness.launch.progress import RunSnapshot, count_runs
 from harness.planning.plan import run_title
 from harness.planning.site import Site, read_site
+from harness.study.job import JOBS_FOLDER, list_queued_jobs
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.run_index import name_indexed_runs
 
@@ -36,8 +37,17 @@ def status(json: bool, **arguments: Any) -> int:
         return print_json([_snapshot_json(snapshot) for snapshot in snapshots])
     for snapshot in snapshots:
         print_line(f"{snapshot.status:12} {snapshot.fraction_done:4.0%}  {snapshot.describe()}")
-    print_line(count_runs([snapshot.status for snapshot in snapshots]))
+    statuses = [snapshot.status for snapshot in snapshots]
+    print_line(count_runs(statuses))
+    if "running" not in statuses and any(snapshot.run.is_missing for snapshot in snapshots):
+        _advise_resubmission(read_site())
     return 0
+
+
+def _advise_resubmission(site: Site) -> None:
+    """Say that SLURM has no job that could resume the runs; the jobs of an array do not wait to replace each other."""
+    if (site.home / JOBS_FOLDER).exists() and not list_queued_jobs(site.home):
+        print_line("no submitted job is left in SLURM's queue; to finish the remaining runs, submit the command again")
 
 
 def _snapshot_json(snapshot: RunSnapshot) -> dict[str, Any]:
@@ -61,6 +71,7 @@ def print_running(site: Site) -> None:
     running = [key for key in keys if not attempt_seems_over(site.runs.attempt_folder(key))]
     if not running:
         print_line("nothing is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
+        _advise_resubmission(site)
         return
     names = name_indexed_runs(site.home)
     table = text_table(["running", "cell and seed", "profile", "key"], ["done", "loss"])

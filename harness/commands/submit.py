@@ -10,10 +10,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from harness.commands.arguments import positive_int
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice
-from harness.launch.slurm import count_gpus, find_gpu_type, prepare_job
+from harness.launch.slurm import prepare_job, require_login_node
 from harness.planning.site import read_site
 
 JOB_OPTIONS = {
@@ -42,16 +43,17 @@ class Submission:
     """Describes how a command is submitted as a job.
 
     Attributes:
-        check: called with the job's GPUs (the `gpus` and `gpu` arguments of `Study.plan`), the command line and the
-            parsed arguments. It raises any errors that can be detected before submission, prints the cost, and returns
-            the job's command, or None if no work is left.
+        check: called with the job, the command line and the parsed arguments. It raises any errors that can be detected
+            before submission, prints the cost, and returns the job's command, or None if no work is left.
         uses_gpus: False for a command that only uses the CPU cores of one node.
+        allows_array: whether several jobs can share the work.
         overrides: the SLURM options given on the command line.
 
     """
 
     check: Callable[..., JobCommand | None]
     uses_gpus: bool = True
+    allows_array: bool = False
     overrides: Mapping[str, str] = field(default_factory=dict)
 
     def submit(self, words: Sequence[str], arguments: Mapping[str, Any]) -> int:
@@ -67,11 +69,15 @@ class Submission:
                 else "add --submit, or leave it out"
             )
             raise ConfigError(f"--{next(iter(overrides))} only applies to SLURM jobs", remedy)
+        if "jobs" in overrides and not self.allows_array:
+            raise ConfigError("--jobs: this command cannot be divided among jobs", "leave it out")
+        is_dry_run = arguments.get("dry_run")
+        if not is_dry_run:
+            require_login_node()
         job = prepare_job(read_site(), overrides, self.uses_gpus)
 
         os.environ[SITE_VARIABLES["ray_address"]] = "auto"  # as in the job, so that nothing is planned for this host
-        gpus = {"gpus": count_gpus(job.options), "gpu": find_gpu_type(job.options)}
-        checked = self.check(gpus, command, **arguments)
+        checked = self.check(job, command, **arguments)
         if checked is None:
             print_line("nothing is left to do, so no job was submitted")
             return 0
@@ -81,6 +87,9 @@ class Submission:
             raise ConfigError("--submit: these pretraining runs are meant for GPUs, but the job requests none", remedy)
         if not job.asks_for_cores:
             print_notice("the job requests no CPUs and may get only one per node; see the site file in docs/cluster.md")
+        if is_dry_run:
+            print_line(f"would submit: {shlex.join(job.sbatch_command(checked.words))}")
+            return 0
 
         try:
             number = job.submit(checked.words)
@@ -108,5 +117,6 @@ def add_submit_arguments(parser: ArgumentParser, submission: Submission) -> None
     group = parser.add_argument_group("SLURM options (defaults: `sbatch` in the site file; see docs/cluster.md)")
     add = partial(group.add_argument, action=_SetJobOption, const=submission, default=SUPPRESS)
     add("--submit", nargs=0, help="validate the command and submit it as a job")
+    add("--jobs", type=positive_int, metavar="N", help="for `run`: submit an array of N jobs, which share the runs")
     for name, (metavar, meaning) in JOB_OPTIONS.items():
         add(f"--{name}", metavar=metavar, help=meaning)

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from harness.core.errors import describe_error
 from harness.core.files import is_storage_failure
+from harness.launch.peers import Claims
 from harness.planning.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import end_dead_attempt, end_idle_run
@@ -27,16 +28,21 @@ class RunQueue:
         ended: the final status of each ended run, by key; `skipped` if a dependency has failed.
         errors: why each failed run has failed, by key.
         begun: the keys of all runs that were ever taken.
+        failed_elsewhere: the keys of the runs that had failed before this command first took them.
 
     """
 
-    def __init__(self, plan: Plan, runs: RunsFolder, begun: set[str] | None = None) -> None:
+    def __init__(
+        self, plan: Plan, runs: RunsFolder, begun: set[str] | None = None, claims: Claims | None = None
+    ) -> None:
         self.plan = plan
         self.runs = runs
         self.left = {run.key: run for run in plan.missing}
         self.ended: dict[str, str] = {}
         self.errors: dict[str, str] = {}
         self.begun = set() if begun is None else begun
+        self.failed_elsewhere: set[str] = set()
+        self._claims = claims
         self._taken: set[str] = set()
         self._busy_until: dict[str, float] = {}  # the next polling time of each run that another process holds
         for run in plan.runs:
@@ -63,14 +69,21 @@ class RunQueue:
             if run.key not in self._busy_until or self._is_free(run):
                 yield run
 
+    def is_left_to_peers(self) -> bool:
+        """Return whether each remaining run is held by a live job with the same plan, or waits for such a run."""
+        if self._claims is None or self._taken or not self.left:
+            return False
+        unblocked = [run.key for run in self.left.values() if not any(key in self.left for key in run.needs)]
+        return all(key in self._busy_until for key in unblocked) and self._claims.are_held(unblocked)
+
     def take(self, run: PlannedRun) -> list[PlannedRun]:
         """Take a ready run and its companions, which train on the same features; empty if the run is unavailable."""
-        if not self._is_free(run):
+        if not (self._is_free(run) and self._claim(run)):
             return []
         group = [run]
         if features := run.spec.shared_features:
             free = [other for other in self.left.values() if other is not run and other.key not in self._taken]
-            group += [other for other in free if other.spec.shared_features == features]
+            group += [other for other in free if other.spec.shared_features == features and self._claim(other)]
         for member in group:
             self._busy_until.pop(member.key, None)
             self._taken.add(member.key)
@@ -80,12 +93,14 @@ class RunQueue:
     def put_back(self, run: PlannedRun) -> None:
         """Return a run to its place. Its record is read before it is taken again, so it may also have finished."""
         self._taken.discard(run.key)
+        if self._claims:
+            self._claims.remove(run.key)
 
     def end(self, run: PlannedRun, status: str) -> None:
         """Remove a run from the queue, along with any dependent runs that this outcome rules out."""
         self.ended[run.key] = status
         del self.left[run.key]
-        self._taken.discard(run.key)
+        self.put_back(run)
         self._busy_until.pop(run.key, None)
         self._end_dependents(run, status)
 
@@ -109,6 +124,16 @@ class RunQueue:
         with suppress(OSError), self.runs.log_file(run.key).open("a", encoding="utf-8", errors="replace") as log:
             log.write(f"--- attempt failed: {error}\n")
 
+    def _claim(self, run: PlannedRun) -> bool:
+        if self._claims is None or self._claims.add(run.key):
+            return True
+        self._poll_later(run)
+        return False
+
+    def _poll_later(self, run: PlannedRun) -> None:
+        pause_s = POLL_INTERVAL_S * max(1, len(self._busy_until) / RUNS_PER_POLL)
+        self._busy_until[run.key] = time.monotonic() + pause_s
+
     def _is_free(self, run: PlannedRun) -> bool:
         """Read a run's status, and return whether the run is unfinished and no process is working on it."""
         self._busy_until.pop(run.key, None)
@@ -119,9 +144,10 @@ class RunQueue:
                 self.fail(run, describe_error(error))
                 return False
             status = "running"  # poll again later, because shared storage can fail temporarily
+        if status == "failed" and run.key not in self.begun:
+            self.failed_elsewhere.add(run.key)
         if status == "running":
-            pause_s = POLL_INTERVAL_S * max(1, len(self._busy_until) / RUNS_PER_POLL)
-            self._busy_until[run.key] = time.monotonic() + pause_s
+            self._poll_later(run)
         elif status == "unreadable":
             self.fail(run, "the run's record cannot be read")
         elif status in ENDED_STATUSES:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
@@ -40,12 +41,19 @@ class Job:
         options: The sbatch options, by name without the leading dashes; flags have an empty value.
         environment: The environment variables of the job.
         names_gpus: Whether the site or the command says how many GPUs the job gets, even if the number is 0.
+        count: The number of jobs that `--jobs` asks for.
 
     """
 
     options: Mapping[str, str]
     environment: Mapping[str, str]
     names_gpus: bool
+    count: int
+
+    @property
+    def gpus(self) -> dict[str, Any]:
+        """Return the GPUs of one job, as the arguments of `Study.plan`."""
+        return {"gpus": count_gpus(self.options), "gpu": find_gpu_type(self.options)}
 
     @property
     def flags(self) -> list[str]:
@@ -56,12 +64,18 @@ class Job:
         return any(name in self.options for name in (*CORE_OPTIONS, "exclusive"))
 
     def log_file(self, number: str) -> str:
-        return self.options.get("output", "slurm-%j.out").replace("%j", number)
+        """Return the path of the job's log; for an array, a pattern that matches all its logs."""
+        if "array" not in self.options:
+            return self.options.get("output", "slurm-%j.out").replace("%j", number)
+        return re.sub("%[aj]", "*", self.options.get("output", "slurm-%A_%a.out").replace("%A", number))
+
+    def sbatch_command(self, words: Sequence[str]) -> list[str]:
+        script = str(project_root() / JOB_SCRIPT)
+        return ["sbatch", "--parsable", "--export=ALL", *self.flags, script, "harness", *words]
 
     def submit(self, words: Sequence[str]) -> str:
         """Queue `harness` with these arguments, and return the job id; raise ConfigError if SLURM refuses."""
-        script = str(project_root() / JOB_SCRIPT)
-        command = ["sbatch", "--parsable", "--export=ALL", *self.flags, script, "harness", *words]
+        command = self.sbatch_command(words)
         answer = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
         if answer.returncode:
             reasons = re.sub(r"sbatch: (error: )?", "", answer.stderr).splitlines()
@@ -71,16 +85,22 @@ class Job:
         return number_and_cluster.partition(";")[0]
 
 
-def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Job:
-    """Return a job with the site's options and the overrides; the override `sbatch` holds additional options."""
+def require_login_node() -> None:
+    """Raise ConfigError if no job can be submitted from here."""
     if number := os.environ.get("SLURM_JOB_ID"):
         raise ConfigError(f"--submit: already running inside SLURM job {number}", "submit from a login node")
     if shutil.which("sbatch") is None:
         raise ConfigError("--submit: sbatch was not found", "use a login node of a SLURM cluster")
 
+
+def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Job:
+    """Return a job with the site's options and the overrides; the override `sbatch` holds additional options."""
     of_site = _parse_options(site.sbatch or "", "`sbatch` in the site settings")
     named = dict(overrides)
     further = _parse_options(named.pop("sbatch", ""), "--sbatch")
+    count = int(named.pop("jobs", "1"))
+    if count > 1:
+        named["array"] = f"1-{count}"
     options = choose_options(of_site, further | named, uses_gpus)
     if "output" not in options:  # SLURM appends to its log, even through a link that a download has brought
         refuse_links(Path().glob("slurm-*.out"))
@@ -90,7 +110,7 @@ def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Jo
     environment[SITE_VARIABLES["launcher"]] = site.launcher or ""
     if site.launcher and output_root() == project_root():  # a container has its own code, and trusts no checkout
         environment["HARNESS_ROOT"] = str(project_root())
-    return Job(options, environment, _names_gpus(of_site | further | named))
+    return Job(options, environment, _names_gpus(of_site | further | named), count)
 
 
 def _names_gpus(options: Mapping[str, str]) -> bool:
@@ -185,9 +205,22 @@ def request_requeue() -> bool:
     return True
 
 
+def request_other_node() -> bool:
+    """Request that a one-node job of an array be requeued on another node; return False for any other job."""
+    if not (is_in_job() and "SLURM_ARRAY_JOB_ID" in os.environ and os.environ["SLURM_NNODES"] == "1"):
+        return False
+    Path(os.environ[REQUEUE_VARIABLE]).write_text("on another node")
+    return True
+
+
+def is_in_job() -> bool:
+    """Return whether the job script has started this process."""
+    return REQUEUE_VARIABLE in os.environ
+
+
 def is_job_short_of_nodes(alive: int) -> bool:
     """Return whether this is a SLURM job that was given more nodes than are alive."""
-    return REQUEUE_VARIABLE in os.environ and alive < int(os.environ["SLURM_NNODES"])
+    return is_in_job() and alive < int(os.environ["SLURM_NNODES"])
 
 
 def wait_for_nodes(wanted: int) -> None:

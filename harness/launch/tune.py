@@ -12,7 +12,7 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -54,10 +54,11 @@ from harness.launch.driver import (
     write_specs,
 )
 from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
-from harness.launch.node_health import NodeHealth
+from harness.launch.node_health import FAULTY_AFTER_RUNS, NodeHealth
+from harness.launch.peers import Claims, LeftToPeersError
 from harness.launch.progress import Progress
 from harness.launch.queue import RunQueue
-from harness.launch.slurm import is_job_short_of_nodes, request_requeue
+from harness.launch.slurm import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
 from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
 from harness.launch.watchdog import Watchdog
 from harness.planning.gpus import (
@@ -93,12 +94,14 @@ def execute_plan(
     With `full_runs`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
     begins, and `on_result` is called periodically while there are new results.
 
-    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end.
+    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end. In a SLURM job, raises
+    LeftToPeersError as soon as other jobs hold all remaining runs.
     """
     check_imported_encoders(plan, site.runs)
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address):
         nodes, faulty = _find_usable_nodes(site, folder, say)
-        queue = RunQueue(plan, site.runs, begun)
+        claims = Claims(plan, folder)
+        queue = RunQueue(plan, site.runs, begun, claims if is_in_job() and not full_runs else None)
         if faulty and not full_runs:
             plan = _drop_runs_without_room(queue, site, nodes)
         gpus, resources = _choose_resources(plan, site, nodes, full_runs, say)
@@ -112,9 +115,11 @@ def execute_plan(
 
         searcher = PlanSearcher(queue, resources, setup, say, faulty)
         shutdown.let_runs_finish(searcher.close, say)
-        with Progress(queue, say, on_result), Watchdog(queue, say):
+        with closing(claims), Progress(queue, say, on_result), Watchdog(queue, say):
             _fit_tuner(searcher, setup)
         shutdown.raise_if_stopped()
+        if searcher.has_left_to_peers:
+            raise LeftToPeersError(f"this job ends: other jobs will finish {pluralize(len(queue.left), 'run')}")
         if queue.left:
             raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
         return Outcome(queue.ended, queue.errors, gpus)
@@ -130,6 +135,7 @@ def _find_usable_nodes(site: Site, folder: Path, say: Say) -> tuple[list[Node], 
         for fault in faults.values():
             say(f"avoiding a faulty node: {fault.problem}")
         if last_fault:
+            request_other_node()
             raise last_fault
     return list(nodes.values()), list(faults)
 
@@ -323,6 +329,8 @@ class PlanSearcher(Searcher):
         self._say = say
         self._trials: dict[str, _Trial] = {}
         self._is_closed = False
+        self.has_left_to_peers = False
+        self._failed_in_a_row = 0  # the runs that have failed here, and nowhere else, since the last success
         self._nodes: dict[str, Node] = {}
         self._faulty = set(faulty)  # the nodes that failed the check at start-up, which are not in `_nodes`
         self._health = NodeHealth()
@@ -348,6 +356,8 @@ class PlanSearcher(Searcher):
             self._poll_nodes()
             if config := self._take_next_run(trial_id):
                 return config
+            if self._queue.is_left_to_peers():
+                self.has_left_to_peers = self._is_closed = True
         if self._trials or (self._queue.left and not self._is_closed):
             return None
         return str(Searcher.FINISHED)
@@ -451,6 +461,7 @@ class PlanSearcher(Searcher):
             self._queue.put_back(companion)
 
     def _note_success(self, trial: _Trial) -> None:
+        self._failed_in_a_row = 0
         known = self._health.list_faulty()
         self._health.note_success(trial.run.key, trial.nodes)
         if new := set(self._health.list_faulty()).difference(known):
@@ -472,10 +483,21 @@ class PlanSearcher(Searcher):
         self._queue.log_failure(trial.run, error)
         self._failures[trial.run.key].append(_Failure(step, trial.nodes))
         if self._count_failures(trial.run, step) > retries:
-            self._queue.fail(trial.run, error)
+            self._fail_or_leave_node(trial.run, error)
         else:
             self._say(f"retrying {run_title(trial.run)}: {error}")
             self._queue.put_back(trial.run)
+
+    def _fail_or_leave_node(self, run: PlannedRun, error: str) -> None:
+        """Fail a run, unless this job's only node seems faulty and the job can move to another node."""
+        if run.key not in self._queue.failed_elsewhere:
+            self._failed_in_a_row += 1
+        if self._failed_in_a_row >= FAULTY_AFTER_RUNS and request_other_node():
+            self._say(f"{self._failed_in_a_row} runs in a row failed, so this job needs another node; {error}")
+            self._queue.put_back(run)
+            self.close()
+        else:
+            self._queue.fail(run, error)
 
     def _count_failures(self, run: PlannedRun, step: int) -> int:
         """Return how many attempts have failed since a run, which is now at `step`, last made progress.

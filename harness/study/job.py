@@ -77,7 +77,7 @@ def open_job(folder: Path) -> Iterator[Job]:
     try:
         job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
     except (FileNotFoundError, NotADirectoryError, ValueError) as error:
-        raise ConfigError(f"--job: {folder} is not a job folder ({error})", "submit the command again") from None
+        raise ConfigError(f"{folder} is not a job folder ({error})", "submit the command again") from None
     with use_definitions(folder):
         experiments = tuple(map(with_full_names, job.request.experiments))  # version 0.4 may have submitted it
         if job.config_version == 1:

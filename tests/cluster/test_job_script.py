@@ -157,6 +157,15 @@ def test_a_command_that_needs_other_nodes(user: Submitter) -> None:
     assert user.slurm.asked == [f"requeue {JOB}"], log
 
 
+def test_a_job_of_an_array_leaves_a_faulty_node_and_touches_no_other_job(user: Submitter) -> None:
+    with user.start("harness", SLURM_ARRAY_JOB_ID=str(JOB), SLURM_ARRAY_TASK_ID="3") as job:
+        job.until((user.root / "command").exists)
+        Path(user.recorded("command")[1]["HARNESS_REQUEUE_FILE"]).write_text("on another node")
+        log, _ = job.communicate()
+    assert user.slurm.asked == [f"requeue {JOB}_3", f"update JobId={JOB} ExcNodeList=node0,node7"], log
+    assert (user.slurm.folder / "signalled").read_text() == f"{JOB}_3"
+
+
 def test_a_head_that_does_not_start(user: Submitter) -> None:
     code, log = user.finish("harness", RAY_FAILS="1")
     assert (code, user.slurm.asked) == (1, [])

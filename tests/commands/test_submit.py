@@ -62,7 +62,7 @@ def test_the_job_gets_the_command(
     executed = arguments[arguments.index("harness") + 1 :]
     if command_name in ("run", "sweep", "search"):
         (folder,) = queued.parents[1].glob("home/jobs/*")
-        assert executed == ["run", "--job", str(folder)]
+        assert executed == ["run", "--frozen-config", str(folder)]
     else:
         assert executed == [command_name, *words]
     assert {"--account=lab", "--time=1:00:00", "--qos=long", "--exclusive"} < set(arguments)
@@ -81,8 +81,10 @@ def test_the_job_gets_the_command(
         ("run 5x --submit", "5x"),
         ("run 5b --set optimizer.bas_lr=1 --submit", "base_lr"),
         ("run 5b --profile imagenet --submit", "harness prepare imagenet"),
-        ("run --job earlier --redo-changed --yes --submit", "--redo-changed"),
+        ("run --frozen-config earlier --redo-changed --yes --submit", "--redo-changed"),
         ("run 5b --nodes 2", "--nodes"),
+        ("run 5b --submit --jobs 0", "--jobs"),
+        ("smoke-test 5b --submit --jobs 2", "--jobs"),
         ("run 5b --submit --sbatch=-N2", "-N2"),
         ("run 5b --submit --partition mian", "invalid partition"),
         ("doctor 5b --cell byl --submit", "byl"),
@@ -127,6 +129,32 @@ def test_a_job_without_cores_is_pointed_out(
 ) -> None:
     assert main(["prepare", "digits", "--submit", f"--sbatch={cores}"]) == 0
     assert (len(capsys.readouterr().err.splitlines()), queued.exists()) == (warnings, True)
+
+
+@pytest.mark.slow
+def test_an_array_is_submitted_and_status_misses_it(queued: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", "5b", "--cell=byol", "--submit", "--jobs", "8"]) == 0
+    assert "--array=1-8" in json.loads(queued.read_text())[0]
+    assert "slurm-17_*.out" in capsys.readouterr().out
+    for squeue, needs_submission in (("17", False), ("", True)):
+        (queued.parent / "state").write_text(squeue)
+        assert main(["status", "5b"]) == 0
+        assert mentions(capsys.readouterr().out, "submit") == needs_submission
+
+
+@pytest.mark.slow
+def test_a_dry_run_needs_neither_slurm_nor_data(
+    queued: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (queued.parent / "sbatch").unlink()
+    monkeypatch.setenv("PATH", str(queued.parent))
+    words = "run 5b --profile imagenet --submit --dry-run --gpus-per-node h100:8 --jobs 8"
+    assert main(words.split()) == 0
+    *cost, command = capsys.readouterr().out.splitlines()
+    assert {"sbatch", "--account=lab", "--gpus-per-node=h100:8", "--array=1-8"} < set(command.split())
+    assert main(["plan", "5b", "--profile=imagenet", "--gpu=h100", "--gpus=64"]) == 0
+    assert cost == capsys.readouterr().out.splitlines()
+    assert not list(Path("home").glob("jobs/*"))
 
 
 REDO = ["run", "5b", "--seeds=1", "--cell=byol", "--redo-changed"]
@@ -230,6 +258,6 @@ def test_options_never_contradict_each_other(
 
 
 def test_make_takes_a_job_only_from_its_command_line() -> None:
-    command = [*MAKE_DRY_RUN, "table5b", "SUBMIT=1", "NODES=2"]
+    command = [*MAKE_DRY_RUN, "table5b", "SUBMIT=1", "NODES=2", "JOBS=8"]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, env={"PATH": os.defpath, "TIME": "%E"})
-    assert shlex.split(printed)[-2:] == ["--submit", "--nodes=2"]
+    assert shlex.split(printed)[-3:] == ["--submit", "--nodes=2", "--jobs=8"]

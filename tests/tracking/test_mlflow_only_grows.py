@@ -103,7 +103,7 @@ def test_a_queued_sweep_arrives_although_its_name_has_a_new_meaning(store: str) 
     write_run(read_site().runs, untrained.evaluation)
     job = write_job(harness.Study("rates").selection, read_site().home)
     write_sweep((0.3,))
-    assert main(["run", "--job", str(job)]) == 0
+    assert main(["run", "--frozen-config", str(job)]) == 0
     assert {row.data.params["evaluation_key"] for row in list_rows(store)} > {
         one.evaluation_key for one in sweep.replicates
     }

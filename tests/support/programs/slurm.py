@@ -48,12 +48,17 @@ print("17;test")
 # The signal reaches the task of each step, but not its children.
 SCANCEL = """
 import contextlib, os, pathlib, signal, sys
+(pathlib.Path(__file__).parent / "signalled").write_text(sys.argv[-1])
 for step in pathlib.Path(__file__).parent.glob("step.*"):
     with contextlib.suppress(ProcessLookupError):
         os.kill(int(step.suffix[1:]), signal.Signals[sys.argv[1].replace("--signal=", "SIG")])
 """
 SINFO = "print('127.0.0.1')"
-SQUEUE = "import pathlib; print((pathlib.Path(__file__).parent / 'state').read_text())"
+# The user has excluded node7.
+SQUEUE = """
+import pathlib, sys
+print("node7" if "--format=%x" in sys.argv else (pathlib.Path(__file__).parent / "state").read_text())
+"""
 
 
 def write_program(path: Path, program: str) -> None:

@@ -2,6 +2,7 @@
 # Make a real SLURM cluster out of one Linux machine. Its hosts are namespaces on one Debian system in FOLDER, and can
 # reach only each other. /home is common to them; /shared is MooseFS, which each host sees through a cache of 30 s.
 #   slurm_hosts.sh FOLDER build | online USER COMMAND | up | on HOST USER COMMAND | crash HOST | boot HOST | down
+# `build` installs Debian 13 with SLURM 24.11, or with CLUSTER_DEBIAN=bookworm, Debian 12 with SLURM 22.05.
 set -euo pipefail
 folder=$1 root=$1/root hosts=(login n1 n2 n3)
 network=byol-$(cksum <<<"$folder" | cut -d' ' -f1)
@@ -11,7 +12,7 @@ certificates=/etc/ssl/certs/ca-certificates.crt
 build() {
   if [ ! -e "$folder/built" ]; then
     rm -rf "$root"
-    unshare --mount debootstrap --variant=minbase --include=ca-certificates bookworm "$root"
+    unshare --mount debootstrap --variant=minbase --include=ca-certificates "${CLUSTER_DEBIAN:-trixie}" "$root"
     cp -L $certificates "$root$certificates"
     touch "$root/etc/hosts"
     echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/fast"
@@ -24,7 +25,10 @@ build() {
   echo 127.0.0.1 localhost >"$root/etc/hosts"
   for number in "${!hosts[@]}"; do echo "10.77.0.1$number ${hosts[number]}" >>"$root/etc/hosts"; done
   echo 'Name=gpu File=/run/gpu[0-1]' >"$root/etc/slurm/gres.conf" # only the mock CUDA runtime can use them
-  echo 'CgroupPlugin=cgroup/v1' >"$root/etc/slurm/cgroup.conf"    # unused, but slurmd would look for systemd
+  local cgroups=disabled # slurmd would look for systemd; SLURM 22.05 lacks this value, and leaves v1 unused
+  if grep -q bookworm "$root/etc/os-release"; then cgroups=cgroup/v1; fi
+  echo "CgroupPlugin=$cgroups" >"$root/etc/slurm/cgroup.conf"
+  install /dev/stdin "$root/etc/slurm/prolog" <<<$'#!/bin/sh\necho export SLURM_TMPDIR=/tmp' # as many sites do
   cat >"$root/etc/slurm/slurm.conf" <<'CONF'
 ClusterName=test
 SlurmctldHost=login
@@ -36,6 +40,7 @@ SlurmdLogFile=/var/log/slurm/%n.log
 SlurmdParameters=config_overrides
 ProctrackType=proctrack/linuxproc
 TaskPlugin=task/none
+TaskProlog=/etc/slurm/prolog
 MpiDefault=none
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core_Memory
