@@ -33,6 +33,7 @@ NODE_LABEL = "ray.io/node-id"
 CONNECT_TIMEOUT_S = 5.0
 NODE_TIMEOUT_S = 300.0  # a new node has to unpack the code, and importing torch from shared storage can take minutes
 START_ATTEMPTS = 3
+SIMILAR_MEMORY = 0.9  # GPUs with at least this fraction of the largest memory count as equally large
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
 # The path of a socket may have 103 bytes on macOS and 107 on Linux. Up to 81 of them follow the temporary directory:
 # /ray-XXXXXXXX/ray/session_DATE_TIME_PID/sockets/plasma_store
@@ -263,6 +264,17 @@ def check_resources_fit(nodes: Sequence[Node], requests: Iterable[Resources]) ->
         if places < resources.workers:
             problem = f"a run needs {describe_resources(resources)}, but the Ray cluster has room for {places}"
             raise ConfigError(problem, "lower HARNESS_DEVICES or HARNESS_THREADS")
+
+
+def describe_small_gpus(nodes: Mapping[str, Node]) -> str | None:
+    """Return a warning if some nodes have smaller GPUs, because a run must fit on any GPU of the cluster."""
+    memory_gb = {node: own[GPU_MEMORY_KEY] for node, own in nodes.items() if GPU_MEMORY_KEY in own}
+    largest = max(memory_gb.values(), default=0.0)
+    small = [node for node, own in memory_gb.items() if own < SIMILAR_MEMORY * largest]
+    if not small:
+        return None
+    problem = f"every run is sized for GPUs of {min(memory_gb.values()):.0f} GB, although others have {largest:.0f} GB"
+    return f"{problem}; it may be faster to leave out {name_hosts(small)} (with SLURM, SBATCH=--exclude=NODES)"
 
 
 def describe_idle_gpus(nodes: Sequence[Node], threads: int | None) -> tuple[str, str] | None:

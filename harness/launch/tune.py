@@ -39,6 +39,7 @@ from harness.launch.cluster import (
     connect_to_ray,
     count_places,
     describe_idle_gpus,
+    describe_small_gpus,
     find_own_node,
     inspect_nodes,
     list_nodes,
@@ -137,6 +138,8 @@ def _find_usable_nodes(site: Site, folder: Path, say: Say) -> tuple[list[Node], 
         if last_fault:
             request_other_node()
             raise last_fault
+    if warning := describe_small_gpus(nodes):
+        say(warning)
     return list(nodes.values()), list(faults)
 
 

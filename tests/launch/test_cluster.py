@@ -9,6 +9,7 @@ import pytest
 
 from harness.core.errors import ConfigError
 from harness.planning.gpus import Resources
+from harness.planning.machines import GPU_MEMORY_KEY
 from tests.support.messages import mentions, raises_naming
 
 pytest.importorskip("ray")
@@ -107,3 +108,12 @@ def test_gpus_without_cores_are_named() -> None:
     nodes = [{"CPU": 16, "GPU": 8}]
     assert cluster.describe_idle_gpus(nodes, threads=2) is None
     assert mentions(cluster.describe_idle_gpus(nodes, threads=7)[0], 6, 8), "6 of the 8 GPUs get no cores"
+
+
+def test_a_node_with_smaller_gpus_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster, "name_hosts", ", ".join)
+    nodes = {"head": {"CPU": 8.0}, "a100": {"GPU": 8.0, GPU_MEMORY_KEY: 80.0}, "h100": {GPU_MEMORY_KEY: 79.0}}
+    assert cluster.describe_small_gpus(nodes) is None
+    warning = cluster.describe_small_gpus(nodes | {"desktop": {"GPU": 2.0, GPU_MEMORY_KEY: 24.0}})
+    assert mentions(warning, "desktop", 24, 80)
+    assert not any(mentions(warning, node) for node in nodes)
