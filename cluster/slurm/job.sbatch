@@ -58,13 +58,24 @@ run_ray() {
   tail -n 20 "$folder/log"
 }
 
-# For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format. Unless a job step requests
-# exactly these GPUs, SLURM 22.05 rejects the step or gives it fewer.
+# For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format.
 gpus_on() {
   scontrol --details show job "$job" | sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' |
     while read -r nodes count; do
       if grep -qxF "$1" <(scontrol show hostnames "$nodes"); then echo "${SLURM_GPUS%"${SLURM_GPUS##*:}"}$count"; fi
     done
+}
+
+# Become a job step that runs a command on the node $1, with all the resources that the job has there.
+exec_on() {
+  local gpus srun=(srun --nodelist="$1" --nodes=1 --ntasks=1 --ntasks-per-node=1 --whole --overlap --cpu-bind=none --export=ALL --quiet)
+  if [ -n "${SLURM_GPUS:-}" ]; then # the step would ask for the GPUs of the whole job
+    gpus=$(gpus_on "$1")
+    unset SLURM_GPUS
+    # SLURM 22.05 may reject --gpus-per-node at once, and SLURM 24.11 may never start a step with --gpus.
+    if "${srun[@]}" --gpus-per-node="$gpus" true 2>/dev/null; then srun+=(--gpus-per-node="$gpus"); else srun+=(--gpus="$gpus"); fi
+  fi
+  exec "${srun[@]}" "${@:2}"
 }
 
 # Keep the waiting jobs of this array off this node, which is now free and would otherwise get one after another.
@@ -111,9 +122,7 @@ trap ': >>"$HARNESS_REQUEUE_FILE"' TERM
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
-  srun --nodelist="$node" --nodes=1 --ntasks=1 --ntasks-per-node=1 --whole --overlap --cpu-bind=none --export=ALL --quiet \
-    ${SLURM_GPUS:+--gpus="$(gpus_on "$node")"} \
-    bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
+  exec_on "$node" bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
   [ "$node" != "$SLURMD_NODENAME" ] || head_step=$!
 done
 supervise python3 -m harness.launch.slurm "$SLURM_NNODES" && supervise "$@"

@@ -80,9 +80,11 @@ def user(tmp_path: Path) -> Iterator[Submitter]:
     kill_processes_with(str(tmp_path / "slurm"))
 
 
-def test_any_command_gets_a_private_ray(user: Submitter) -> None:
+@pytest.mark.parametrize("unusable", ["gpus", "gpus-per-node"], ids=["SLURM 24.11", "SLURM 22.05"])
+def test_any_command_gets_a_private_ray(user: Submitter, unusable: str) -> None:
+    variables = {"CODE": "1", "SLURM_GPUS": "a100:3", "UNUSABLE_OPTION": unusable}
     with socket.create_server(("127.0.0.1", 20_000 + JOB % 10_000)):  # another job on the node
-        code, log = user.finish("harness", "sweep", "--caption", "two words", CODE="1", SLURM_GPUS="a100:3")
+        code, log = user.finish("harness", "sweep", "--caption", "two words", **variables)
     assert (code, user.slurm.asked) == (1, []), log
     words, environment = user.recorded("command")
     assert words == ["sweep", "--caption", "two words"]

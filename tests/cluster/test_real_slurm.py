@@ -20,7 +20,7 @@ from harness.reporting.layouts.table_layout import read_table_layout
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.mock_cuda import MODELS, describe_gpus, install_mock_cuda
-from tests.support.programs.real_slurm import USER, RealSlurm
+from tests.support.programs.real_slurm import NODES, USER, RealSlurm
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
 
@@ -41,6 +41,8 @@ SMALLER = {
     "--profile imagenet": "--profile small --seeds 1",
     "make accept": "make accept PROFILE=small",
     "NODES=8": "NODES=2",
+    "JOBS=8": "JOBS=3",
+    "scratch: /tmp": "scratch: ${SLURM_TMPDIR}",
     "--gpus=16": "--gpus=3",
     "--gpus-per-node=8": "--gpus-per-node=0",
     "--cpus-per-gpu=12": "--cpus-per-gpu=1",
@@ -63,7 +65,7 @@ def documented(beginning: str) -> str:
 
 
 def make_table(home: str, variables: str = "") -> str:
-    return f"{documented('make table5b')} HARNESS_HOME=/shared/{home} {variables}"
+    return f"{documented('make table5b PROFILE')} HARNESS_HOME=/shared/{home} {variables}"
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +90,7 @@ def slurm() -> Iterator[RealSlurm]:
         cluster.preamble = "\n".join((documented("source"), documented("export"), "export RAY_worker_niceness=0"))
         assert f"/shared/{USER}/byol" in cluster.run(documented("harness config"))
         cluster.finish(cluster.submit(documented("harness prepare")))
+        cluster.run("chmod -R a-w /shared/datasets")
         yield cluster
 
 
@@ -149,6 +152,7 @@ def test_a_table_on_two_nodes(slurm: RealSlurm, table_log: str) -> None:
     assert list_ray_starts(table_log)
     check_whole_table(table_log)
     assert "error" not in table_log
+    assert any(slurm.control("on", node, USER, "find /tmp -name '*.beton'") for node in NODES), "a scratch copy"
     assert not slurm.list_leftovers()
 
 
@@ -178,14 +182,28 @@ def test_plain_sbatch_with_unequal_nodes(slurm: RealSlurm) -> None:
     check_whole_table(log)
 
 
-def test_a_table_on_mock_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
-    """Give each pretraining run both GPUs of a node. Two are ready at once, so one of them meets the fault."""
+def export_mock_gpus(slurm: RealSlurm, broken: str) -> str:
+    """Return the command that gives the nodes mock GPUs, of which `broken` (NODE:INDEX) does not work."""
     install_mock_cuda(slurm.folder / "root" / "opt" / "mock-cuda")
     variables = describe_gpus(Path("/opt/mock-cuda"), inherited={"PATH": slurm.run("echo $PATH").strip()})
-    variables["MOCK_GPU_BROKEN"] = "n2:1"
-    exports = shlex.join(f"{name}={value}" for name, value in variables.items())
+    variables["MOCK_GPU_BROKEN"] = broken
+    return f"export {shlex.join(f'{name}={value}' for name, value in variables.items())}"
+
+
+def test_an_array_leaves_a_node_with_a_broken_gpu(slurm: RealSlurm) -> None:
+    """Run one job at a time, so that SLURM would give the first node to both."""
+    command = make_table("array", "CELL=byol,simclr NODES=1 GPUS_PER_NODE=1 SBATCH=--array=1-2%1")
+    array = slurm.submit(f"{export_mock_gpus(slurm, 'n1:0')}; {command}")
+    first, second = (slurm.finish(f"{array}_{index}") for index in (1, 2))
+    assert list_script_lines(first, "n1"), first
+    assert not mentions(second, "n1"), second
+    assert len(slurm.read_done("array")) == 4
+
+
+def test_a_table_on_mock_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
+    """Give each pretraining run both GPUs of a node. Two are ready at once, so one of them meets the fault."""
     command = make_table("gpus", "CELL=byol,simclr GPUS_PER_NODE=2 HARNESS_DEVICES=2 SBATCH=--nodelist=n1,n2")
-    log = slurm.finish(slurm.submit(f"export {exports}; {command}"))
+    log = slurm.finish(slurm.submit(f"{export_mock_gpus(slurm, 'n2:1')}; {command}"))
     assert [line for line in log.splitlines() if "n2" in line and "ECC" in line], log
     machines = [(record["environment"]["device"], record["environment"]["world"]) for record in slurm.read_done("gpus")]
     gpu = MODELS["h100"].name
@@ -240,12 +258,15 @@ def test_a_cancelled_job_says_so_and_leaves_nothing(slurm: RealSlurm, cancelled_
 
 
 @pytest.mark.usefixtures("cancelled_log")
-def test_two_jobs_at_once_continue_a_stopped_one(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
-    command = make_table("two", "NODES=1")
-    jobs = [slurm.submit(f"{command} SBATCH='--hold --nodelist={node}'") for node in ("n2", "n3")]
-    slurm.run(f"scontrol release {','.join(jobs)}")
-    for job in jobs:
-        check_whole_table(slurm.finish(job))
+def test_an_array_continues_a_stopped_job(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
+    assert "submit" in slurm.run("make status HARNESS_HOME=/shared/two")
+    array = slurm.submit(f"{documented('make table5b JOBS')} HARNESS_HOME=/shared/two SBATCH=--exclusive")
+    logs = [slurm.finish(f"{array}_{index}") for index in (1, 2, 3)]
+    with_table = [log for log in logs if "| BYOL" in log]
+    assert 0 < len(with_table) < len(logs), "an idle job must not wait for the others"
+    for log in with_table:
+        check_whole_table(log)
+    assert not slurm.list_leftovers()
     assert slurm.read_results("two") == undisturbed
     count = (
         "import sqlite3; print(*sqlite3.connect('/mnt/two/mlflow.db').execute('select count(*) from runs').fetchone())"

@@ -12,14 +12,15 @@ from tests.support import CHECKOUT
 from tests.support.processes import Child
 
 # Node N has N + 1 cores and N + 1 GPUs. A step inherits the job's --gpus, and is refused if its node has fewer.
+# UNUSABLE_OPTION names an option with which this version of SLURM does not start a step.
 SRUN = """
 import os, pathlib, sys
 words, options = sys.argv[1:], {}
 while words[0].startswith("--"):
     name, _, options[name] = words.pop(0)[2:].partition("=")
 size = str(int(options["nodelist"][-1]) + 1)
-gpus = options.get("gpus", os.environ.get("SLURM_GPUS", size)).removeprefix("a100:")
-if int(gpus) > int(size):
+gpus = options.get("gpus", os.environ.get("SLURM_GPUS", options.get("gpus-per-node", size))).removeprefix("a100:")
+if int(gpus) > int(size) or os.environ.get("UNUSABLE_OPTION") in options:
     sys.exit("srun: error: Unable to create step: Invalid generic resource (gres) specification")
 (pathlib.Path(__file__).parent / f"step.{os.getpid()}").touch()
 told = {"SLURMD_NODENAME": options["nodelist"], "SLURM_CPUS_ON_NODE": size, "SLURM_GPUS_ON_NODE": gpus}
