@@ -36,6 +36,7 @@ from harness.execution.progress_file import read_progress
 from harness.execution.rescore import rescore
 from harness.execution.run_dataset import copy_on_every_node, discard_copy
 from harness.execution.run_observer import never_stop
+from harness.execution.system_metrics import log_system_metrics
 from harness.specs.base import RunSpec
 from harness.specs.datasets import find_prepared_datasets
 from harness.specs.pretraining import PretrainSpec
@@ -100,7 +101,8 @@ def _start_and_execute(
                 group.append(started)
                 log.paths.append(runs.log_file(companion))
         log.write(f"--- attempt begun at {time.strftime('%Y-%m-%d %H:%M:%S %Z')} on {socket.gethostname()}\n")
-        return _execute_group(group, context)
+        with log_system_metrics([run.folder for run in group if run.attempt], torch.device(context.device)):
+            return _execute_group(group, context)
     except DamagedDatasetError as error:
         discard_copy(error.path, context)
         raise

@@ -47,6 +47,7 @@ from harness.tracking.records import (
     RECORD_FILE,
     SNAPSHOTS_FOLDER,
     STARTED_FILE,
+    SYSTEM_METRICS_FILE,
     Record,
     RunsFolder,
     RunState,
@@ -57,7 +58,7 @@ from harness.tracking.records import (
 # A new attempt gets these files from the previous attempt. Checkpoints are copied first, so that the copied snapshots
 # and metrics are complete up to the copied checkpoint.
 INHERITED_FOLDERS = (CHECKPOINTS_FOLDER, SNAPSHOTS_FOLDER)
-INHERITED_FILES = (*INHERITED_FOLDERS, "selection.json", PROGRESS_FILE, METRICS_FILE)
+INHERITED_FILES = (*INHERITED_FOLDERS, "selection.json", PROGRESS_FILE, METRICS_FILE, SYSTEM_METRICS_FILE)
 MAX_DEATHS_IN_A_ROW = 20  # a run fails after this many processes in a row have died without saving a new checkpoint
 
 
@@ -222,7 +223,7 @@ def _inherit_files(previous_folder: Path, folder: Path) -> None:
             target = folder / file.relative_to(previous_folder)
             # a file is missing if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
-                if name == METRICS_FILE:
+                if name in (METRICS_FILE, SYSTEM_METRICS_FILE):
                     _copy_file(file, target)
                 else:
                     _link_file(file, target)

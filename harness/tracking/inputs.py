@@ -131,6 +131,15 @@ def _name_dataset_part(fields: Mapping[str, Any], part: str) -> str:
     return ":".join(["dataset", *(str(fields[name]) for name in DATASET_FIELDS), part])
 
 
+def list_dataset_inputs(record: Record) -> list[tuple[str, str, str]]:
+    """Return the dataset's name, the part and the digest of each part of a dataset that a run has read."""
+    found = []
+    for name, digest in record.inputs.items():
+        if match := _DATASET_INPUT.fullmatch(name):
+            found.append((match[1], name.rpartition(":")[2], digest))
+    return found
+
+
 def find_usual_splits(inputs: Iterable[str]) -> dict[str, str]:
     """Return for each dataset the `split_id` that is most frequent among these names of inputs."""
     counts: Counter[tuple[str, str]] = Counter()

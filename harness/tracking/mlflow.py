@@ -70,6 +70,7 @@ from harness.tracking.mlflow_rows import (
     Place,
     build_row,
     choose_run,
+    describe_config,
     describe_view,
     find_loss,
     identify_row,
@@ -86,6 +87,7 @@ from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingErr
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
 
 FILES_ROW = "definition and tables"
+CONFIG_FILE = "config.yaml"  # an artifact of each row
 VIEW_NAME = "harness"
 RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
 SEND_ATTEMPTS = 4
@@ -147,6 +149,7 @@ class Mlflow:
             self._owner = owner or _find_user()
         self._client: MlflowClient | None = None
         self._has_tagged_lost_rows = False
+        self._accepts_artifacts = True
 
     @cached_property
     def _home_id(self) -> str:
@@ -190,6 +193,7 @@ class Mlflow:
                     chosen = self._send_row(experiment_id, place, results.runs)
                 if row and is_complete(chosen, row):
                     complete.append(chosen)
+                    self._send_config(chosen, place, warn)
         return self._parse_rows(complete, warn)
 
     def send_rows(self, defined: ExpandedTable, asked: ExpandedTable, runs: RunsFolder, warn: Warn) -> None:
@@ -198,7 +202,8 @@ class Mlflow:
         places = list_places(defined, asked)
         for replicate in asked.replicates:
             with _skip_faulty_row(warn):
-                self._send_row(experiment_id, places[identify_row(replicate)], runs)
+                place = places[identify_row(replicate)]
+                self._send_config(self._send_row(experiment_id, place, runs), place, warn)
 
     def tag_lost_rows(self, runs: RunsFolder) -> None:
         """Tag the rows whose results are gone from the results directory, even in experiments without a definition."""
@@ -229,13 +234,30 @@ class Mlflow:
             if tags.items() <= run.data.tags.items():
                 return
             client.set_terminated(run.info.run_id)
-            with tempfile.TemporaryDirectory() as temporary:
-                folder = Path(temporary) if self._is_server else self._find_local_artifacts(run)
-                for name, content in files.items():
-                    write_atomically(folder / name, content)
-                if self._is_server:
-                    self._open_served_artifacts(run).log_artifacts(temporary)
+            self._upload_artifacts(run, files)
             _log_tags(client, run.info.run_id, tags | {CURRENT_TAG: CURRENT})
+
+    def _send_config(self, run: Run | None, place: Place, warn: Warn) -> None:
+        """Upload a row's config once. If MLflow cannot store artifacts, warn, so that it still gets the results."""
+        tag = _name_file_tag(CONFIG_FILE)
+        if run is None or tag in run.data.tags or not self._accepts_artifacts:
+            return
+        config = describe_config(place.replicate)
+        try:
+            with self._connect(writes=True) as client:
+                self._upload_artifacts(run, {CONFIG_FILE: config})
+                client.set_tag(run.info.run_id, tag, short_digest(config))
+        except TrackingError as error:
+            self._accepts_artifacts = False
+            warn(f"{error}; the configs of the runs were not uploaded")
+
+    def _upload_artifacts(self, run: Run, files: Mapping[str, bytes]) -> None:
+        with tempfile.TemporaryDirectory() as temporary:
+            folder = Path(temporary) if self._is_server else self._find_local_artifacts(run)
+            for name, content in files.items():
+                write_atomically(folder / name, content)
+            if self._is_server:
+                self._open_served_artifacts(run).log_artifacts(temporary)
 
     def _hide_run(self, run: Run, reason: str) -> None:
         if is_current(run):
@@ -463,7 +485,8 @@ def _find_runs(client: MlflowClient, experiment_id: str, row_id: str) -> list[Ru
 
 
 def _create_run(client: MlflowClient, experiment_id: str, row_id: str, name: str, start_ms: int | None = None) -> Run:
-    return client.create_run(experiment_id, start_ms, {ROW_TAG: row_id, CREATED_TAG: str(time.time_ns())}, name)
+    tags = {ROW_TAG: row_id, CREATED_TAG: str(time.time_ns()), "mlflow.user": _find_user()}
+    return client.create_run(experiment_id, start_ms, tags, name)
 
 
 def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: RunsFolder | None) -> Run | None:
@@ -486,6 +509,9 @@ def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: R
     curves = row.read_curves()
     missing = [Param(name, value) for name, value in row.list_parameters().items() if name not in run.data.params]
     client.log_batch(run_id, params=missing)
+    known = {(one.dataset.name, one.dataset.digest) for one in run.inputs.dataset_inputs}
+    if datasets := [one for one in row.list_datasets() if (one.dataset.name, one.dataset.digest) not in known]:
+        client.log_inputs(run_id, datasets)
     # MLflow ignores duplicate points (same time, step and value)
     client.log_batch(run_id, metrics=[*list_unsent(run, curves), *row.scores.values()])
     if row.status in ("RUNNING", "SCHEDULED"):

@@ -1,8 +1,8 @@
 """Build the MLflow run for each cell and seed, and compare it with what MLflow has stored; mlflow.py sends it.
 
 Each cell and seed is one MLflow run, here called a row, which combines a pretraining run and its evaluation. Settings
-become parameters, curves and scores become metrics, and records become tags. In this file, `row` is the desired state,
-and `run` is the state stored in MLflow.
+become parameters, curves and scores become metrics, datasets become inputs, and records become tags. In this file,
+`row` is the desired state, and `run` is the state stored in MLflow.
 
 A row belongs to one result and is append-only. A run that is repeated, or whose test score changes, gets a new row.
 The earlier row is kept, with the reason in its CURRENT_TAG.
@@ -19,17 +19,21 @@ import os
 import re
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from typing import NamedTuple
 
-from mlflow.entities import Metric, Run
+import yaml
+from mlflow.entities import Dataset, DatasetInput, InputTag, Metric, Run
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
 from harness.core.from_dict import from_dict
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
-from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import MetricLog, MetricPoint, Record
+from harness.specs.run_key import to_json_value
+from harness.tracking.inputs import OUTDATED, list_dataset_inputs
+from harness.tracking.records import SYSTEM_METRICS_FILE, MetricLog, MetricPoint, Record, RecordError, RunsFolder
 from harness.tracking.results import Results, list_scores
 
 ROW_TAG = "harness.row"  # identifies a row by cell, seed and evaluation, because users may rename rows
@@ -106,7 +110,29 @@ class Row:
             for point in _thin_curve(log.read_first_reports()):
                 for name, value in point.metrics.items():
                     curves[role].append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
+        return curves | self._read_system_metrics()
+
+    def _read_system_metrics(self) -> dict[str, list[Metric]]:
+        """Return the system metrics of each role; both share their charts, so a step is a second since the start."""
+        curves = {}
+        for role, (_, log) in self.logs.items():
+            metrics = []
+            with suppress(RecordError):  # a damaged log must not hold back the results
+                for point in _open_system_log(log).read():
+                    second = max(0, point.time_unix_ms - self.started_unix_ms) // 1000
+                    metrics += [Metric(*named, point.time_unix_ms, second) for named in point.metrics.items()]
+            curves[f"{role}_system"] = metrics
         return curves
+
+    def list_datasets(self) -> list[DatasetInput]:
+        """Return the parts of datasets that the row's runs have read, such as `imagenet/train`, with their digests."""
+        datasets: dict[tuple[str, str], DatasetInput] = {}
+        for record, _ in self.logs.values():
+            context = InputTag("mlflow.data.context", "pretraining" if record.kind == "pretrain" else "evaluation")
+            for name, part, digest in list_dataset_inputs(record):
+                dataset = Dataset(f"{name}/{part}", digest, "local", json.dumps({"uri": f"$HARNESS_DATA/{name}"}))
+                datasets.setdefault((dataset.name, digest), DatasetInput(dataset, [context]))
+        return list(datasets.values())
 
 
 def build_row(place: Place, results: Results) -> Row | None:
@@ -131,15 +157,52 @@ def build_row(place: Place, results: Results) -> Row | None:
         "state": state,
         "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
         "error": " ".join(record.error for record in records if record.error)[:MAX_CHARACTERS],
+        "encoder_file": _locate_encoder(replicate, results.runs),
+        **_describe_source([record for record, _ in logs.values()] or records),
         OUTDATED_TAG: " ".join(record.key for record in records if results.state(record.key) == OUTDATED),
         **_pack_records([*records, *results.list_records(sources)]),
         # the sizes change with new points, and are sent last to confirm that everything else has arrived
-        "harness.log_sizes": str([_measure_log(log) for _, log in logs.values()]),
+        "harness.log_sizes": str(
+            [(_measure_log(log), _measure_log(_open_system_log(log))) for _, log in logs.values()]
+        ),
     }
     scores = _collect_scores(finished, expansion)
     label = expansion.row_names.get(replicate.cell) or expansion.paper_names.get(replicate.cell)
     name = f"{label or replicate.cell}, seed {replicate.seed}"
     return Row(name, replicate, STATUS_BY_STATE[state], records, logs, scores, tags)
+
+
+def describe_config(replicate: CellReplicate) -> bytes:
+    """Return all settings of a row as YAML, after the profile and the overrides have been applied."""
+    config = {"encoder": to_json_value(replicate.encoder), "evaluation": to_json_value(replicate.evaluation_config)}
+    return yaml.safe_dump(config, sort_keys=False, allow_unicode=True).encode()
+
+
+def _locate_encoder(replicate: CellReplicate, runs: RunsFolder) -> str:
+    """Return the path of the encoder's weights; empty if there are none, as before the end of pretraining."""
+    encoder = replicate.encoder
+    if isinstance(encoder, ImportedEncoderSpec):
+        file = runs.encoder_file(encoder.weights_key, encoder.epoch)
+    else:
+        file = runs.encoder_file(replicate.encoder_key)
+    return str(file) if shared_path_exists(file) else ""
+
+
+def _describe_source(records: Sequence[Record]) -> dict[str, str]:
+    """Return MLflow's tags for the commit of the first record, and a tag with the commits of all records."""
+    commit, _, changes = records[0].commit.partition("+")
+    commits = dict.fromkeys(version.commit for record in records for version in record.code_versions)
+    return {
+        "mlflow.source.name": "harness",  # without a name, MLflow's pages do not show the commit
+        "mlflow.source.type": "LOCAL",
+        "mlflow.source.git.commit": commit,
+        "mlflow.source.git.dirty": "true" if changes else "false",
+        "commits": " ".join(commits)[:MAX_CHARACTERS],
+    }
+
+
+def _open_system_log(log: MetricLog) -> MetricLog:
+    return MetricLog(log.path.with_name(SYSTEM_METRICS_FILE))
 
 
 def identify_row(replicate: CellReplicate) -> str:

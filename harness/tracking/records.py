@@ -7,6 +7,7 @@
             started.json    the record with which the attempt began
             record.json     the record with which it ended
             spool.jsonl     the log of metrics
+            system.jsonl    the load of the CPU and the GPU
         attempt-2/ ...
 
 The last attempt determines the state and the results of the run. A run without attempts, such as an imported encoder,
@@ -60,6 +61,7 @@ LOG_FILE = "run.log"
 STARTED_FILE = "started.json"
 RECORD_FILE = "record.json"
 METRICS_FILE = "spool.jsonl"
+SYSTEM_METRICS_FILE = "system.jsonl"  # a MetricLog whose steps are all 0
 PROGRESS_FILE = "progress.json"
 CHECKPOINTS_FOLDER = "checkpoints"
 SNAPSHOTS_FOLDER = "snapshots"  # see tracking/snapshots.py

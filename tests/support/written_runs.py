@@ -21,8 +21,9 @@ def write_run(
 ) -> None:
     """Write the record of a run, and append a loss for each of these steps to its curve."""
     key = run_key(spec)
-    fields = {"started_unix_s": 1_000.5, "ended_unix_s": None if state == "running" else 2_000.25, "environment": {}}
-    runs.write(Record(key=key, kind=spec.kind, state=state, spec=to_json_value(spec), commit="c0", **fields | changes))
+    fields = {"started_unix_s": 1_000.5, "ended_unix_s": None if state == "running" else 2_000.25}
+    fields |= {"environment": {}, "commit": "c0"}
+    runs.write(Record(key=key, kind=spec.kind, state=state, spec=to_json_value(spec), **fields | changes))
     for update in updates:
         runs.metric_log(key).append(update, {f"{spec.kind}.loss": 1 / (update + 2)})
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import math
 import os
 import shutil
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from mlflow import MlflowClient
 from mlflow.entities import Run
 
@@ -22,11 +24,13 @@ from harness.config.expand import expand_experiment
 from harness.config.experiment import find_experiment
 from harness.config.saving import save_experiment
 from harness.planning.site import Site, read_site
+from harness.specs.kinds import parse_spec
 from harness.study.sync import ROWS_PER_POLL, BackgroundSync
 from harness.tracking.mlflow import FILES_ROW, Mlflow
-from harness.tracking.records import MetricLog, Record, RunsFolder
+from harness.tracking.records import SYSTEM_METRICS_FILE, MetricLog, Record, RunsFolder
 from harness.tracking.results import TrackingError, read_results
 from harness.tracking.run_index import add_to_index
+from harness.tracking.sqlite_file import ARTIFACTS_FOLDER
 from tests.support.messages import mentions, raises_naming
 from tests.support.programs.ports import free_port
 from tests.support.small_disk import mount_small_disk
@@ -84,6 +88,65 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     folder = Path(client.download_artifacts(files.info.run_id, ""))
     assert (folder / "rates.csv").read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
+
+
+@pytest.mark.slow
+def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", "ada")
+    (replicate,) = write_sweep((0.1,), finished=False).replicates
+    train = {"dataset:digits:1:all:raw:train": "aaaa"}
+    write_run(site.runs, replicate.encoder, "running", inputs=train, commit="c1+changes")
+    assert main(SYNC) == 0
+    assert find_runs(site)[0].data.tags["encoder_file"] == ""
+
+    write_run(site.runs, replicate.encoder, updates=(), inputs=train, commit="c1+changes")
+    site.runs.encoder_file(replicate.encoder_key).write_bytes(b"weights")
+    write_run(site.runs, replicate.evaluation, inputs=train | {"dataset:digits:1:all:raw:test": "bbbb"}, commit="c2")
+    assert main(SYNC) == 0
+    (row,) = find_runs(site)
+    datasets = sorted((one.dataset.name, one.dataset.digest) for one in row.inputs.dataset_inputs)
+    assert datasets == [("digits/test", "bbbb"), ("digits/train", "aaaa")]
+    tags = row.data.tags
+    assert (tags["mlflow.source.git.commit"], tags["mlflow.source.git.dirty"]) == ("c1", "true")
+    assert tags["commits"] == "c1+changes c2"
+    assert row.info.user_id == "ada"
+    assert Path(tags["encoder_file"]).read_bytes() == b"weights"
+    (artifact,) = Path(MlflowClient(site.tracking_uri).download_artifacts(row.info.run_id, "")).iterdir()
+    config = yaml.safe_load(artifact.read_text())
+    assert parse_spec(config["encoder"]) == replicate.encoder
+    assert config["evaluation"]["epochs"] == replicate.evaluation.epochs
+
+
+@pytest.mark.slow
+def test_results_arrive_although_no_artifact_can_be_stored(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    write_sweep()
+    (site.home / ARTIFACTS_FOLDER).write_text("a file in place of the folder")
+    assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+    assert os.strerror(errno.ENOTDIR) in capsys.readouterr().err
+    (site.home / ARTIFACTS_FOLDER).unlink()
+    assert main(SYNC) == 0
+    assert len(list(site.home.glob(f"{ARTIFACTS_FOLDER}/*/artifacts/config.yaml"))) == 2
+
+
+@pytest.mark.slow
+def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no_result(site: Site) -> None:
+    name = "system/gpu_0_utilization_percentage"
+    (replicate,) = write_sweep((0.1,)).replicates
+    encoder, evaluation = (MetricLog(site.runs.attempt_folder(key) / SYSTEM_METRICS_FILE) for key in replicate.keys)
+    evaluation.path.write_text("nonsense\n")
+    assert main(SYNC) == 0
+    assert find_runs(site)[0].data.metrics[VALID_TOP1] == 10.0
+
+    evaluation.path.unlink()
+    for log, second, value in ((encoder, 10, 90.0), (encoder, 20, 95.0), (evaluation, 30, 40.0)):
+        point = {"time_unix_ms": 1_000_500 + 1000 * second, "step": 0, "metrics": {name: value}}
+        with log.path.open("a") as file:
+            print(json.dumps(point), file=file)
+        assert main(SYNC) == 0
+    assert read_history(site, name) == [(10, 90.0), (20, 95.0), (30, 40.0)]
 
 
 @pytest.mark.slow

@@ -343,15 +343,28 @@ SUCCEEDS(cudaEventQuery)
 SUCCEEDS(cudaEventSynchronize)
 SUCCEEDS(cudaEventDestroy)
 
-/* ---- NVML, through which Ray and torch count the GPUs */
+/* ---- NVML, through which Ray and torch count the GPUs and read their load */
 
 int nvmlDeviceGetName(void *gpu, char *name) {
   strcpy(name, getenv("MOCK_GPU_NAME"));
   return SUCCESS;
 }
 
+int nvmlDeviceGetMemoryInfo(void *gpu, unsigned long long *total_free_used) {
+  total_free_used[0] = read_number("MOCK_GPU_BYTES");
+  total_free_used[2] = total_free_used[0] / 4;
+  total_free_used[1] = total_free_used[0] - total_free_used[2];
+  return SUCCESS;
+}
+
+/* A handle is never NULL, and tells the GPUs apart: GPU n reports a utilisation of 70 + n percent. */
+int nvmlDeviceGetHandleByIndex_v2(unsigned index, void **gpu) {
+  *gpu = physical_gpus + index;
+  return SUCCESS;
+}
+
+ANSWERS_ABOUT(nvmlDeviceGetUtilizationRates, unsigned, 70 + ((int *)subject - physical_gpus))
 ANSWERS(nvmlDeviceGetCount_v2, int, read_number("MOCK_GPU_COUNT"))
-ANSWERS_ABOUT(nvmlDeviceGetHandleByIndex_v2, void *, physical_gpus) /* any address but NULL */
 ANSWERS_ABOUT(nvmlDeviceGetComputeRunningProcesses, int, 0)
 SUCCEEDS(nvmlInit)
 SUCCEEDS(nvmlInit_v2)

@@ -68,6 +68,8 @@ def _mlflow_points(uri: str) -> Iterator[Point]:
     for experiment in client.search_experiments():
         for run in list_shown_runs(client, experiment.experiment_id):
             for name in run.data.metrics:
+                if name.startswith("system/"):  # they are in another log
+                    continue
                 role = "encoder_key" if name.startswith(("pretrain.", "final.")) else "evaluation_key"
                 for metric in client.get_metric_history(run.info.run_id, name):
                     yield run.data.params[role], name, metric.step, metric.timestamp, repr(metric.value)
