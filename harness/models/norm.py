@@ -218,6 +218,13 @@ def update_running_stats(modules: Sequence[nn.Module], across: dist.ProcessGroup
     torch._foreach_zero_([*seen_means, *seen_variances, *seen_counts])
 
 
+def discard_batch_statistics(layers: Sequence[BatchNorm]) -> None:
+    """Forget the batch statistics of a skipped step, so that they never reach the running statistics."""
+    for layer in layers:
+        for name in BATCH_STATISTICS:
+            layer.get_buffer(name).zero_()
+
+
 def set_momentum(module: nn.Module, momentum: float) -> None:
     """Set the weight of new values in the running statistics of every BatchNorm in `module`."""
     for layer in find_batch_norms(module):

@@ -21,7 +21,6 @@ from harness.specs.costs import (
     NetworkCost,
     Workload,
     WorkloadShape,
-    undo_bytes,
 )
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import Metric
@@ -349,10 +348,8 @@ class EndToEndSpec(EvaluationSpec):
         fraction = ACTIVATION_FRACTIONS[self.precision]
         activations = costs.activation_bytes(workload.shape) * fraction * self.activation_factor
         image = costs.transient_bytes(workload.shape) + activations
-        parameters = workload.temporary_bytes // (PARAMETER_BYTES * self.checkpoint_copies)
-        undo = undo_bytes(self.precision, parameters)
         # a checkpoint contains everything that training keeps in memory besides activations
-        return workload.temporary_bytes / 2 + max(image * self.batch_size / workers, undo)
+        return workload.temporary_bytes / 2 + image * self.batch_size / workers
 
     def for_smoke_test(self) -> Self:
         return replace_settings(self, steps=SMOKE_TEST_STEPS)

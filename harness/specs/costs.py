@@ -191,14 +191,6 @@ def _scale_to_size(counted: dict[int, int], image_size: int) -> float:
     return counted[nearest] * (image_size / nearest) ** 2
 
 
-def undo_bytes(precision: str, parameters: int) -> int:
-    """Return the bytes for gradients, and for the weight and momentum copies needed to undo a float16 step.
-
-    The copies are made after the backward pass, when the activations have been freed. Other precisions make none.
-    """
-    return 3 * PARAMETER_BYTES * parameters if precision == "float16" else 0
-
-
 def feature_bytes(precision: str, images: int, features: int) -> int:
     """Return the size of the cached features of these images."""
     value_bytes = PARAMETER_BYTES // 2 if precision in ("bfloat16", "float16") else PARAMETER_BYTES

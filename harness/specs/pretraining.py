@@ -30,7 +30,6 @@ from harness.specs.costs import (
     WorkloadShape,
     check_trainable,
     count_mlp_parameters,
-    undo_bytes,
 )
 from harness.specs.custom_method import MethodSource
 from harness.specs.datasets import dataset_facts
@@ -445,7 +444,6 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         statistics = self.schedule.bn_batch_size
         # images that do not share batch statistics pass through the network one group after the other
         images = min(statistics, self.schedule.batch_size // workers)
-        online, _ = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
         state = PARAMETER_BYTES * (self._stored_values(costs) + similarities)
         shapes = self._main_shapes() + self._further_shapes()
@@ -458,8 +456,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             transient = len(self._main_shapes()) * of_a_view
         if self.objective.method:  # a custom head may be very wide; each layer keeps about three tensors
             activations += 3 * PARAMETER_BYTES * len(shapes) * sum(self.model.projector)
-        passes = images * (activations + transient)
-        return state + max(passes, undo_bytes(self.precision, online))
+        return state + images * (activations + transient)
 
     @property
     def has_online_classifier(self) -> bool:

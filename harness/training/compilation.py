@@ -219,10 +219,10 @@ def _compare_update(start: TrainingState, update: Update, number: int) -> Differ
         actual_loss = float(update(compiled, number))
         # In float16, a step that overflows in either variant says nothing, and is repeated with the lowered scale.
         # A compiled gradient that is not finite at any scale is compared, and gives NaN.
-        scale = min(_loss_scale(compiled), _loss_scale(plain))
-        if start.loss_scaler is None or not MIN_SCALE <= scale < _loss_scale(start):
+        scale = min(compiled.loss_scaler.get_scale(), plain.loss_scaler.get_scale())
+        if not MIN_SCALE <= scale < start.loss_scaler.get_scale():
             break
-        start.loss_scaler.scale.fill_(scale)
+        start.loss_scaler.load_state_dict(start.loss_scaler.state_dict() | {"scale": scale})
 
     actual = _list_gradients(compiled)
     expected = _list_gradients(plain)
@@ -252,10 +252,6 @@ def damp_residuals(network: nn.Module) -> None:
     would hide faults, because the rest of its block would get no gradient.
     """
     set_residual_scales(network, DAMPED_RESIDUAL_SCALE)
-
-
-def _loss_scale(state: TrainingState) -> float:
-    return float(state.loss_scaler.scale) if state.loss_scaler else 1.0
 
 
 def _list_gradients(state: TrainingState) -> list[Tensor]:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import nullcontext
 from typing import Any
 
 import torch
 from torch import Tensor
 
 from harness.methods.base import Outputs
-from harness.models.norm import update_running_stats
+from harness.models.norm import discard_batch_statistics, update_running_stats
 from harness.training.distributed import average_gradients
 from harness.training.state import TrainingState
 
@@ -29,28 +28,38 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
     losses, outputs = [], []
     for microbatch in microbatches:
         loss, output = method.loss(*microbatch)
-        (loss / len(microbatches)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
+        scaler.scale(loss / len(microbatches)).backward()  # the scaler is enabled only in float16
         losses.append(loss.detach())
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
-    average_gradients(method.parameters(), ranks.world_group)
+    average_gradients(method.parameters(), ranks.world_group)  # after this, all processes see any overflow
 
     for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
         rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)
         part["lr"] = rate * part["multiplier"]
-    with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
-        state.measure_gradient()  # the gradient is now accumulated, averaged and unscaled
-        if state.clip_norm is not None:
-            torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
-        optimizer.step()
+    scaler.unscale_(optimizer)
+    state.measure_gradient()  # the gradient is now accumulated, averaged and unscaled
+    if state.clip_norm is not None:
+        torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
+    scale = scaler.get_scale()
+    scaler.step(optimizer)
+    scaler.update()
+    state.has_overflowed = scaler.get_scale() < scale
 
+    kept_buffers = {}
+    if state.has_overflowed:  # the outputs may not be finite, and must not reach running statistics or a queue
+        state.skipped_updates += 1
+        discard_batch_statistics(state.batch_norms)
+        kept_buffers = {name: buffer.clone() for name, buffer in state.own_buffers().items()}
+    else:
         # Batch norm's running statistics are updated once per step, with the mean over the micro-batches of all
         # processes. If SyncBatchNorm spans the whole batch, all processes have the same statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
     method.outputs = {}
     for name in outputs[0]:
         method.outputs[name] = torch.cat([output[name] for output in outputs])
-    with scaler.keep_buffers_on_overflow(state.own_buffers) if scaler else nullcontext():
-        method.after_update(state.step, state.total)
+    method.after_update(state.step, state.total)  # the EMA also moves in a skipped step
+    for name, kept in kept_buffers.items():
+        method.get_buffer(name).copy_(kept)
     state.step += 1
     mean_loss = torch.stack(losses).mean()
     # a finite loss resets the count; an `if` would force a GPU synchronisation

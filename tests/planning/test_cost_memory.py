@@ -191,15 +191,10 @@ def test_a_compiled_step_keeps_the_bytes_that_the_costs_file_lists(encoder: str,
     )
 
 
-@pytest.mark.parametrize("images", [2, 512])
-def test_float16_has_room_to_undo_a_step(images: int) -> None:
-    """Check that the copies of weights and momenta count if they exceed the activations, which are freed before."""
+def test_float16_needs_as_much_memory_as_bfloat16() -> None:
     costs = read_network_costs()
     half, usual = (
-        declared("resnet50", 1, 224, images, precision=precision).gpu_bytes(costs, {}, 1)
+        declared("resnet50", 1, 224, 2, precision=precision).gpu_bytes(costs, {}, 1)
         for precision in ("float16", "bfloat16")
     )
-    if images == 512:
-        assert half == usual
-    else:  # weights, momenta, their copies and gradients of 35.1 million parameters, and a target of 33.0 million
-        assert half == pytest.approx(4 * (5 * 35.1e6 + 33.0e6), rel=0.01)
+    assert half == usual

@@ -276,7 +276,7 @@ def test_a_wrong_backbone_is_refused_before_anything_trains(
 )
 @pytest.mark.gpu
 def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], object], family: str) -> None:
-    """Check crops that are no multiple of a patch, in float16, against the CPU's loss; the host must not wait."""
+    """Check crops that are no multiple of a patch, in float16, against the CPU's loss; only float16 may synchronise."""
     write(Path("model"), family)
     settings = ("model.weights=model", "data.image_size=48", "data.views.further.local.count=1")
     settings += ("data.views.further.local.size=0.75",)
@@ -284,12 +284,12 @@ def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], ob
     assert spec is not None
     views = draw_noise_views([48, 48, 36], 4, 0, CPU, torch.float32)
     losses = []
-    for device, precision in ((CPU, "float32"), (GPU, "float16")):
+    for device, precision in ((CPU, "float32"), (GPU, "float16"), (GPU, "float32")):
         rounded = replace(spec, precision=precision)
         ranks = Ranks.join(4, 4, device)
         state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)
         groups = [tuple(view.to(device) for view in views)]
         losses.append(float(train_step(state, groups)[0]))  # the first step also copies constants to the device
-        with forbid_host_waits():
-            train_step(state, groups)
+    with forbid_host_waits():
+        train_step(state, groups)
     assert losses[1] == pytest.approx(losses[0], rel=5e-3)

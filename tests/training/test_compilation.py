@@ -165,7 +165,7 @@ def test_float16_is_compared_at_a_loss_scale_that_fits(factor: float, monkeypatc
     scales = []
 
     def spoil(state: TrainingState) -> None:
-        scales.append(float(state.loss_scaler.scale))
+        scales.append(state.loss_scaler.get_scale())
         if state.method.autocast is not nullcontext:  # the comparison in float32 does not see the fault
             state.method.encoder.conv1.weight.register_hook(lambda gradient: factor * gradient)
 

@@ -30,7 +30,7 @@ from tests.support.runs.custom_methods import (
     with_tiny_vit,
     write_module_method,
 )
-from tests.support.runs.small_pretrainings import initial_state
+from tests.support.runs.small_pretrainings import initial_state, set_loss_scale
 from tests.support.runs.task_checks import bitwise_equal
 from tests.support.tiers import soak_except
 
@@ -163,7 +163,7 @@ def test_an_overflow_leaves_queue_and_centre_alone(name: str) -> None:
     """Check that outputs that have overflowed in float16 reach no buffer, and that those of good updates do."""
     spec = example_spec(name, precision="float16")
     state = initial_state(spec, GPU, method_file=EXAMPLE_METHODS[name])
-    state.loss_scaler.scale.fill_(1)
+    set_loss_scale(state, 1)
     before = {key: buffer.cpu().clone() for key, buffer in state.own_buffers().items()}
     for brightness, is_undone in ((1e6, True), (1.0, False)):
         assert bool(update(state, spec, brightness).isfinite()) != is_undone

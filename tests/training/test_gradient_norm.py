@@ -12,7 +12,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec, set_loss_scale
 
 SPEC = pretrain_spec(BYOL, update=16, statistics=8)
 SGD = replace(SPEC.optimizer, name="sgd", trust_coefficient=None, weight_decay=0.0)
@@ -50,8 +50,7 @@ def log_norm(state: TrainingState, microbatches: list[tuple[Tensor, ...]]) -> fl
 )
 def test_the_norm_is_that_of_the_whole_update_and_only_measured_on_request(spec: PretrainSpec, within: float) -> None:
     state = initial_state(spec)
-    if state.loss_scaler:
-        state.loss_scaler.scale.fill_(64)  # or the first update may overflow
+    set_loss_scale(state, 64)  # or the first update in float16 may overflow
     microbatches = draw_microbatches(torch.float32)
     assert log_norm(state, microbatches) == pytest.approx(compute_true_norm(), rel=within)
     assert "gradient_norm" not in state.last_update_metrics(train_step(state, microbatches)[0])

@@ -132,3 +132,8 @@ def noise_views(positions: int, seed: int = 0) -> tuple[Tensor, Tensor]:
     generator = torch.Generator().manual_seed(seed)
     first, second = torch.randn(2, positions, 3, SIZE, SIZE, generator=generator, dtype=torch.get_default_dtype())
     return first, second
+
+
+def set_loss_scale(state: TrainingState, scale: float) -> None:
+    """Set the scale of the next step in float16; other precisions ignore it."""
+    state.loss_scaler.load_state_dict(state.loss_scaler.state_dict() | {"scale": scale})
