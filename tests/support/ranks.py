@@ -1,4 +1,4 @@
-"""Run a function in two processes, as the ranks of a run, or pretend that this process is a rank."""
+"""Run a function in several processes, as the ranks of a run, or pretend that this process is a rank."""
 
 from __future__ import annotations
 
@@ -37,25 +37,30 @@ def preloaded_process_context() -> ForkServerContext:
     return multiprocessing.get_context("forkserver")
 
 
-def run_on_two_ranks(
-    work: Callable[..., Any], *given: Any, on_gpus: bool = False, silent_rank_s: float = 300.0
+def run_on_two_ranks(work: Callable[..., Any], *given: Any, **options: Any) -> list[Any]:
+    return run_on_ranks(2, work, *given, **options)
+
+
+def run_on_ranks(
+    world: int, work: Callable[..., Any], *given: Any, on_gpus: bool = False, silent_rank_s: float = 300.0
 ) -> list[Any]:
-    """Return the results of `work(rank, *given)` on both ranks; `work` must be a module-level function.
+    """Return the results of `work(rank, *given)` on `world` ranks; `work` must be a module-level function.
 
     on_gpus: whether each rank has the GPU of its number, and communicates only through NCCL.
-    silent_rank_s: how many seconds a rank waits for an answer of the other rank.
+    silent_rank_s: how many seconds a rank waits for an answer of another rank.
     """
-    if on_gpus and torch.cuda.device_count() < 2:
+    if on_gpus and torch.cuda.device_count() < world:
         pytest.skip("no second gpu here")
     method = preloaded_process_context().get_start_method()  # torch expects the name of the context
     with tempfile.TemporaryDirectory() as folder:
-        arguments = (on_gpus, silent_rank_s, folder, dict(os.environ), work, given)
-        torch.multiprocessing.start_processes(_rank, arguments, nprocs=2, start_method=method)
-        return [torch.load(Path(folder) / f"{rank}.pt", weights_only=False) for rank in range(2)]
+        arguments = (world, on_gpus, silent_rank_s, folder, dict(os.environ), work, given)
+        torch.multiprocessing.start_processes(_rank, arguments, nprocs=world, start_method=method)
+        return [torch.load(Path(folder) / f"{rank}.pt", weights_only=False) for rank in range(world)]
 
 
 def _rank(
     rank: int,
+    world: int,
     on_gpus: bool,
     silent_rank_s: float,
     folder: str,
@@ -73,6 +78,6 @@ def _rank(
         torch.cuda.set_device(rank)
 
     patience = timedelta(seconds=silent_rank_s)
-    dist.init_process_group(backend, f"file://{folder}/meeting", patience, world_size=2, rank=rank)
+    dist.init_process_group(backend, f"file://{folder}/meeting", patience, world_size=world, rank=rank)
     torch.save(work(rank, *given), Path(folder) / f"{rank}.pt")
     dist.destroy_process_group()  # otherwise, torch's communication threads sometimes abort the process at exit

@@ -15,10 +15,11 @@ from torch import nn
 from harness.specs.pretraining import PretrainSpec
 from harness.training import diagnostics
 from harness.training.batch_plan import BatchPlanError
+from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks, average_gradients
 from harness.training.step import train_step
 from tests.support.messages import mentions
-from tests.support.ranks import pretend_rank0, run_on_two_ranks
+from tests.support.ranks import pretend_rank0, run_on_ranks, run_on_two_ranks
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
@@ -30,6 +31,7 @@ from tests.support.runs.small_pretrainings import (
     pretrain_spec,
     supervised_spec,
 )
+from tests.support.runs.task_checks import bitwise_equal
 
 # BYOL, SimCLR and supervised training are tested with 8 updates, and all other variants with 4
 UPDATES, FEW = 8, 4
@@ -114,6 +116,31 @@ def test_two_ranks_make_the_same_updates_as_one(cases: list[str]) -> None:
     alone = train_cases(0, cases)
     for found in run_on_two_ranks(train_cases, cases):
         torch.testing.assert_close(found, alone, rtol=1e-8, atol=1e-10)
+
+
+def train_with_and_without_resuming(rank: int, folder: Path) -> list[dict[str, Any]]:
+    """Return the networks after four steps, and after resuming the last two steps from rank 0's checkpoint."""
+    spec = pretrain_spec(BYOL, update=16, statistics=16, epochs=4)
+    batches = [[noise_views(4, 4 * step + rank)] for step in range(4)]
+    whole, resumed = initial_state(spec), initial_state(spec)
+    for step, batch in enumerate(batches):
+        if step == 2 and rank == 0:
+            Checkpoints(folder).save(step, whole.state_dict())
+        train_step(whole, batch)
+    resumed.load_state_dict(Checkpoints(folder).latest()[1])
+    for batch in batches[2:]:
+        train_step(resumed, batch)
+    return [whole.method.state_dict(), resumed.method.state_dict()]
+
+
+@pytest.mark.slow
+def test_a_run_on_four_ranks_resumes_bit_identically(tmp_path: Path) -> None:
+    """Check that the order in which gradients are summed is the same after a restart, which DDP does not ensure.
+
+    Two ranks cannot show this, because a + b equals b + a exactly.
+    """
+    for whole, resumed in run_on_ranks(4, train_with_and_without_resuming, tmp_path):
+        assert bitwise_equal(resumed, whole)
 
 
 def rank_main(rank: int, folder: Path) -> dict[str, Any]:
