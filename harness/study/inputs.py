@@ -36,6 +36,7 @@ from harness.config.yaml_document import YamlDocument
 from harness.core.custom_code import is_saved_copy
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import Say, print_notice
+from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.specs.datasets import find_dataset, is_public
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
@@ -196,6 +197,7 @@ def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Sa
     for source in filter(None, (images, labelled)):
         is_dataset = find_dataset(source.removeprefix(DATASET_PREFIX), directory)
         if not (is_dataset or os.path.isdir(source) or source.endswith(".parquet")):
+            refuse_ffcv_files(Path(source))
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
             raise DataError(f"{source} is neither a folder nor a dataset", remedy)
     tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None

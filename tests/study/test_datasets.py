@@ -157,7 +157,7 @@ def manifest_of(name: str, folder: Path) -> None:
     """Write the manifest of a prepared dataset without its images."""
     facts = dataset_facts(name)
     splits = {split: facts.images(split) for split in ("train", "valid", "test")}
-    told = {"dataset": name, "format": 2, "encoding": "jpeg", "source": "there", "counts": splits, "class_counts": {}}
+    told = {"dataset": name, "format": 3, "encoding": "jpeg", "source": "there", "counts": splits, "class_counts": {}}
     told |= {"version": facts.version, "split_id": facts.split_id, "record": facts.record, "store": facts.store}
     told |= {"classes": [str(number) for number in range(facts.classes)], "images": {"skipped": []}}
     folder.mkdir(parents=True)

@@ -58,7 +58,7 @@ from harness.data.loading.batch import (
     assemble_batch,
     fetch_batches,
 )
-from harness.data.storage.beton import Beton
+from harness.data.storage.beton import FIELDS, Beton
 
 PREFETCH_BATCHES = 3  # number of batches that are prepared in advance
 BATCH_TIMEOUT_S = 600.0  # seconds to wait for a batch; before the first batch, the code has to be compiled
@@ -145,7 +145,7 @@ class FfcvReader:
     """Reads a .beton file with FFCV. Each call of `batches` has its own order of images, image size and views."""
 
     def __init__(self, beton: Beton, threads: int) -> None:
-        disabled = dict.fromkeys(("target", "label", "index", "height", "width"))
+        disabled = {name: None for name, _ in FIELDS}
         self.beton = beton
         # FFCV's Loader has no argument for the class of its memory manager.
         with _compile_lock, patch("ffcv.loader.loader.OSCacheManager", MappedFileManager):

@@ -37,6 +37,7 @@ from harness.data.storage.dataset_names import (
     is_downloadable,
     is_generated,
 )
+from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, save_image_list, size_and_sha256
 from harness.data.storage.prepared_dataset import (
     COMBINED_SPLITS,
@@ -204,6 +205,7 @@ def require_source_folder(name: str, source: Path | None, directory: Path) -> No
     if source is None:
         options = "--download, or --source FOLDER" if is_downloadable(name) else "--source FOLDER"
         raise DataError(f"{name} ({reader.TITLE}) is prepared from the original files: use {options}, {wanted}")
+    refuse_ffcv_files(source)
     if not source.is_dir():
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
     final = directory / name

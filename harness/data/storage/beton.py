@@ -1,6 +1,7 @@
 """Read and write the .beton files of prepared datasets with only numpy; FFCV defines the format.
 
 The files also contain checksums, which are stored directly before FFCV's table of positions, where FFCV ignores them.
+Each image is stored once, but two fields point to it: `jpeg` or `rgb` for our decoder, and `image` for FFCV's decoders.
 """
 
 from __future__ import annotations
@@ -27,14 +28,15 @@ DAMAGE_REMEDY = (
 )
 
 FORMAT_VERSION = 2  # the version of the file format, which has not changed since FFCV 1.0
-ENCODINGS = ("jpeg", "rgb")  # formats of stored images; the first field of a .beton file is named after the format
-BYTES_FIELD, INTEGER_FIELD = 3, 1  # the numbers by which FFCV identifies two types of fields: bytes and integers
+ENCODINGS = ("jpeg", "rgb")  # formats of stored images, in the order of FFCV's modes; each names a file's first field
+INTEGER_FIELD, IMAGE_FIELD, BYTES_FIELD = 1, 2, 3  # the numbers by which FFCV identifies the types of fields
 FIELDS = (
     ("target", BYTES_FIELD),
     ("label", INTEGER_FIELD),
     ("index", INTEGER_FIELD),
     ("height", INTEGER_FIELD),
     ("width", INTEGER_FIELD),
+    ("image", IMAGE_FIELD),
 )
 PAGE_BYTES = 1 << 25  # FFCV reads files in pages of this many bytes; each image must lie within a page
 MAX_SIDE_PIXELS = 65_535  # the largest height or width that a JPEG file can have
@@ -44,11 +46,14 @@ HEADER_DTYPE = np.dtype(
 )
 FIELD_DTYPE = np.dtype([("type", "u1"), ("name", "S16"), ("arguments", "u1", 1024)], align=True)
 REGION_DTYPE = np.dtype([("start", "<u8"), ("size", "<u8")])
+# the metadata of FFCV's RGBImageField, with the padding by which FFCV aligns the next sample
+FFCV_IMAGE_DTYPE = np.dtype([("mode", "u1"), ("width", "<u2"), ("height", "<u2"), ("start", "<u8"), ("pad", "u1", 3)])
 SAMPLE_DTYPE = np.dtype(
     [
         ("image", REGION_DTYPE),
         ("target", REGION_DTYPE),
         *((name, "<i8") for name, kind in FIELDS if kind == INTEGER_FIELD),
+        ("ffcv_image", FFCV_IMAGE_DTYPE),
     ]
 )
 # the metadata of an image, and the CRC-32 of the image and its target
@@ -336,7 +341,7 @@ class BetonWriter:
         if self._count == len(self._rows):
             raise ValueError(f"{self.path}: more samples than the {self._count} announced")
         self._out.write(bytes(_padding(self.path, sample, self._out.tell())))
-        self._rows["sample"][self._count] = _sample_metadata(sample, self._out.tell())
+        self._rows["sample"][self._count] = _sample_metadata(sample, self._encoding, self._out.tell())
         self._rows["checksum"][self._count] = zlib.crc32(sample.target, zlib.crc32(sample.image))
         self._out.write(sample.image)
         self._out.write(sample.target)
@@ -381,11 +386,12 @@ def _padding(path: Path, sample: Sample, place: int) -> int:
     return left if size > left else 0
 
 
-def _sample_metadata(sample: Sample, place: int) -> np.ndarray:
+def _sample_metadata(sample: Sample, encoding: str, place: int) -> np.ndarray:
     """Return the metadata of an image that starts at the byte `place` and is directly followed by its target."""
     image = (place, len(sample.image))
     target = (place + len(sample.image), len(sample.target)) if sample.target else (0, 0)
-    return np.array((image, target, sample.label, sample.index, sample.height, sample.width), SAMPLE_DTYPE)
+    ffcv_image = (ENCODINGS.index(encoding), sample.width, sample.height, place, 0)
+    return np.array((image, target, sample.label, sample.index, sample.height, sample.width, ffcv_image), SAMPLE_DTYPE)
 
 
 def _header(encoding: str, samples: int, table: int) -> bytes:

@@ -16,10 +16,11 @@ from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, read_file, write_durably
 from harness.data.storage.dataset_names import command_to_prepare
+from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import MANIFEST, DatasetFacts
 
-FORMAT_VERSION = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
+FORMAT_VERSION = 3  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,12 +82,15 @@ def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
     try:
         content: dict[str, Any] = json.loads(read_file(path))
         version = content["format"]
-        if version == FORMAT_VERSION:
-            manifest = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
-            mismatch = manifest.find_mismatch(name, facts)
-        else:
-            mismatch = f"it was prepared by another version of the harness (format {version}, not {FORMAT_VERSION})"
+        if version != FORMAT_VERSION:
+            raise DataError(
+                f"{folder} was prepared by another version of the harness (format {version}, not {FORMAT_VERSION})",
+                f"repeat the command that prepared it, such as {command_to_prepare(name)}; finished runs stay valid",
+            )
+        manifest = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
+        mismatch = manifest.find_mismatch(name, facts)
     except FileNotFoundError as error:
+        refuse_ffcv_files(folder)
         raise DataError(f"{name} has not been prepared: there is no {path}", prepare_remedy(name)) from error
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         if is_storage_failure(error):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import re
 import struct
 import zlib
@@ -14,6 +15,7 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from PIL import Image
 
 from harness.core.errors import DataError
 from harness.data.storage.beton import (
@@ -160,6 +162,7 @@ def stock(path: Path, in_pages: bool, sizes: list[tuple[int, int]]) -> list[tupl
         pipelines={
             **{name: [BytesDecoder()] for name in ("jpeg", "target")},
             **{name: [IntDecoder()] for name in ("label", "index", "height", "width")},
+            "image": None,
         },
     )
     found: list[tuple[object, ...]] = []
@@ -169,6 +172,39 @@ def stock(path: Path, in_pages: bool, sizes: list[tuple[int, int]]) -> list[tupl
             content = image[row][:image_size].tobytes(), target[row][:target_size].tobytes()
             found.append((*content, *(int(each[row][0]) for each in numbers)))
     return found
+
+
+@pytest.mark.slow
+@pytest.mark.ffcv
+@pytest.mark.parametrize("encoding", soak_except(["jpeg", "rgb"], "jpeg"))
+def test_ffcvs_image_decoder_reads_our_files(encoding: str, tmp_path: Path) -> None:
+    """Compare the centre crops of `CenterCropRGBImageDecoder` with Pillow's pixels, for wide and tall images."""
+    written, expected = [], []
+    for number, (height, width) in enumerate([(32, 48), (64, 32), (32, 32)]):
+        coarse = np.random.default_rng(number).integers(0, 256, (4, 4, 3), np.uint8)
+        jpeg = io.BytesIO()
+        Image.fromarray(coarse).resize((width, height)).save(jpeg, "JPEG", subsampling=0)
+        pixels = np.asarray(Image.open(jpeg))
+        stored = jpeg.getvalue() if encoding == "jpeg" else pixels.tobytes()
+        written.append(Sample(stored, b"mask" * number, 7 + number, number, height, width))
+        top, left = (height - 32) // 2, (width - 32) // 2
+        expected.append(pixels[top : top + 32, left : left + 32])
+    write_beton(tmp_path / "a.beton", encoding, written, 3)
+    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
+        labels, crops = pool.submit(read_centre_crops, tmp_path / "a.beton", encoding).result()
+    assert labels.flatten().tolist() == [7, 8, 9]
+    np.testing.assert_allclose(crops.astype(int), np.stack(expected), atol=4)  # FFCV uses a faster, coarser IDCT
+
+
+def read_centre_crops(path: Path, encoding: str) -> tuple[np.ndarray, np.ndarray]:
+    """Return the labels and the central 32 x 32 pixels of all images, read as in docs/data.md."""
+    from ffcv import Loader  # noqa: PLC0415 - not installed everywhere
+    from ffcv.fields.decoders import CenterCropRGBImageDecoder, IntDecoder  # noqa: PLC0415
+
+    unused = dict.fromkeys([encoding, "target", "index", "height", "width"])
+    pipelines = {"label": [IntDecoder()], "image": [CenterCropRGBImageDecoder((32, 32), 1.0)], **unused}
+    ((labels, images),) = Loader(str(path), batch_size=64, num_workers=1, drop_last=False, pipelines=pipelines)
+    return labels, images
 
 
 Damage = Callable[[Path], None]

@@ -73,7 +73,7 @@ def change(directory: Path, **fields: Any) -> None:
         ({"classes": ["0", "1"]}, [2, 10]),
         ({"store": "original"}, ["original", "raw"]),
         ({"counts": {"train": 1097, "valid": 200, "test": 499}}, ["test", 499, 500]),
-        ({"format": 3}, [3, 2]),
+        ({"format": 4}, [4, 3]),
         ({"files": {"train.beton": {"bytes": 5}, "test.beton": {"bytes": 6}}}, ["train.beton", 5]),
     ],
 )
@@ -90,13 +90,13 @@ def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
     path = copy / "digits" / "manifest.json"
     content = json.loads(path.read_text())
     path.write_text(json.dumps({"format": 1, **{name: content[name] for name in ("dataset", "version", "counts")}}))
-    with raises_naming(DataError, copy / "digits", 1, 2):
+    with raises_naming(DataError, copy / "digits", 1, 3):
         open_dataset("digits", copy)
     prepare_dataset("digits", copy, silent)
     assert len(open_dataset("digits", copy).positions("test")) == 500
 
 
-@pytest.mark.parametrize("content", ["", "[]", '{"format": 2}', '{"format": 2, "dataset": "digits"}', "\x00"])
+@pytest.mark.parametrize("content", ["", "[]", '{"format": 3}', '{"format": 3, "dataset": "digits"}', "\x00"])
 def test_a_damaged_manifest_names_the_command_that_prepares_it_again(copy: Path, content: str) -> None:
     (copy / "digits" / "manifest.json").write_text(content)
     with pytest.raises(DataError, match="harness prepare digits"):
