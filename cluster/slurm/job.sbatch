@@ -37,25 +37,35 @@ run_ray() {
   trap 'stopping=yes' TERM USR1
   folder=$(mktemp -d "/tmp/ray-$SLURM_JOB_ID-XXXX") # private, and short enough for the paths of sockets
   trap 'rm -rf "$folder"' EXIT
+  # Ray gives its agent only 15 s to start, which cold shared storage can exceed. The other nodes also fail whenever the head does.
+  local attempts=5
   if [ "$SLURMD_NODENAME" = "$head" ]; then
     role=(--head --port="$port" --node-ip-address="$host" --include-dashboard=false)
-  else
-    until [ -n "$stopping" ] || answers "$host" "$port"; do sleep 1; done # Ray would give up before a busy head answers
+    attempts=3
   fi
-  [ -z "$stopping" ] || return 0
-  # No large objects pass through Ray, whose default is to reserve a third of the memory. Port 0 means any free port.
-  "${@:2}" ray start "${role[@]}" --block --temp-dir="$folder/ray" --node-name="$SLURMD_NODENAME" \
-    --num-cpus="$SLURM_CPUS_ON_NODE" --num-gpus="${SLURM_GPUS_ON_NODE:-0}" --object-store-memory=200000000 \
-    --dashboard-agent-listen-port=0 --min-worker-port=0 --max-worker-port=0 >"$folder/log" 2>&1 &
-  [ -n "$stopping" ] || wait $!
-  if [ -n "$stopping" ]; then
-    kill -TERM $! 2>/dev/null
-    for _ in {1..20}; do is_alive $! && sleep 0.5; done
-    disown $! 2>/dev/null && kill -KILL $! 2>/dev/null # without its head, Ray takes longer to exit than the 30 s that SLURM allows
-    return 0
-  fi
-  say "Ray exited on $SLURMD_NODENAME; the end of its log:"
-  tail -n 20 "$folder/log"
+  for attempt in $(seq "$attempts"); do
+    # Ray would give up before a busy head answers
+    until [ "$SLURMD_NODENAME" = "$head" ] || [ -n "$stopping" ] || answers "$host" "$port"; do sleep 1; done
+    [ -z "$stopping" ] || return 0
+    # No large objects pass through Ray, whose default is to reserve a third of the memory. Port 0 means any free port.
+    "${@:2}" ray start "${role[@]}" --block --temp-dir="$folder/ray" --node-name="$SLURMD_NODENAME" \
+      --num-cpus="$SLURM_CPUS_ON_NODE" --num-gpus="${SLURM_GPUS_ON_NODE:-0}" --object-store-memory=200000000 \
+      --dashboard-agent-listen-port=0 --min-worker-port=0 --max-worker-port=0 >"$folder/log" 2>&1 &
+    [ -n "$stopping" ] || wait $!
+    if [ -n "$stopping" ]; then
+      kill -TERM $! 2>/dev/null
+      for _ in {1..20}; do is_alive $! && sleep 0.5; done
+      disown $! 2>/dev/null && kill -KILL $! 2>/dev/null # without its head, Ray takes longer to exit than the 30 s that SLURM allows
+      return 0
+    fi
+    kept=$(mktemp -d "$PWD/slurm-$SLURM_JOB_ID-ray-$SLURMD_NODENAME-XXXX") &&
+      cp -r "$folder/log" "$folder/ray/session_latest/logs" "$kept" 2>/dev/null
+    say "Ray exited on $SLURMD_NODENAME in attempt $attempt of $attempts; its logs are in $kept, and end with:"
+    grep -sho 'Check failed.*' "$folder"/ray/session_latest/logs/raylet.{out,err} | head -n 1
+    grep -vE '^(  File|    )' "$folder/log" | tail -n 20 # without the frames of a traceback
+    # a running command cannot move to a new head
+    if [ "$SLURMD_NODENAME" = "$head" ] && grep -q 'Ray runtime started' "$folder/log"; then return; fi
+  done
 }
 
 # For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import platform
+import shutil
 import socket
 import sys
 import time
@@ -12,17 +13,17 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from tempfile import TemporaryDirectory, gettempdir
+from tempfile import gettempdir, mkdtemp
 
 import ray
 from ray._private import ray_constants
 from ray.exceptions import GetTimeoutError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from harness.core.errors import ConfigError, first_line
+from harness.core.errors import ConfigError, UserError, first_line
 from harness.core.parallel_map import usable_cores
 from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
-from harness.core.text import mask_secrets
+from harness.core.text import mask_secrets, print_notice
 from harness.launch import RAY_ENVIRONMENT
 from harness.planning.gpus import Resources, describe_resources
 from harness.planning.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
@@ -46,6 +47,10 @@ HTTP2_SETTINGS_TYPE = b"\x04"
 CHECKED_PACKAGES = ("torch", "torchvision", "numpy", "scipy", "scikit-learn", "safetensors", "ray")
 
 
+class RayStartError(ConfigError):
+    """Raised if a local Ray does not start."""
+
+
 class NodeError(Exception):
     """A failure on other nodes. The arguments are a one-line reason and the Ray node ids."""
 
@@ -59,14 +64,34 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
         folder = os.curdir if runs_from_working_folder() else sys.prefix
         with chdir(folder):
             if address is None or address == "local":
-                _start_local_ray(stack.enter_context(_private_ray_folder()))
+                stack.enter_context(_run_local_ray())
             else:
                 _join_cluster(address)
-        stack.callback(ray.shutdown)
+                stack.callback(ray.shutdown)
         yield
 
 
-def _private_ray_folder() -> TemporaryDirectory[str]:
+@contextmanager
+def _run_local_ray() -> Iterator[None]:
+    """Run Ray in a new folder, and delete the folder afterwards, unless Ray's logs may explain a failure."""
+    folder = _make_private_folder()
+    has_failed = False
+    try:
+        _start_local_ray(folder)
+        yield
+    except Exception as error:
+        has_failed = isinstance(error, RayStartError) or not isinstance(error, UserError | OSError)
+        raise
+    finally:
+        has_died = ray.is_initialized() and not list_nodes()
+        ray.shutdown()
+        if has_failed or has_died:
+            print_notice(f"Ray's logs are in {folder}/ray")
+        else:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def _make_private_folder() -> str:
     """Return a folder that only this user can enter, because Ray makes its sockets and logs writable for everyone.
 
     The folder is in RAY_TMPDIR, or else in TMPDIR. If TMPDIR is too long for the paths of Ray's sockets, it is in /tmp.
@@ -79,8 +104,8 @@ def _private_ray_folder() -> TemporaryDirectory[str]:
         raise ConfigError(f"RAY_TMPDIR={chosen} is too long for Ray's sockets", remedy)
     try:
         if is_short:
-            return TemporaryDirectory(prefix="ray-", dir=parent, ignore_cleanup_errors=True)
-        return TemporaryDirectory(prefix="ray-", dir="/tmp", ignore_cleanup_errors=True)
+            return mkdtemp(prefix="ray-", dir=parent)
+        return mkdtemp(prefix="ray-", dir="/tmp")
     except OSError as error:
         raise ConfigError(f"Ray cannot create its temporary directory ({error})", remedy) from None
 
@@ -118,7 +143,7 @@ def _start_local_ray(folder: str) -> None:
         finally:
             ray_constants.ENABLE_RAY_CLUSTER = allows_clusters
     problem = f"Ray failed to start locally in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
-    raise ConfigError(problem, "run the same command again")
+    raise RayStartError(problem, "run the same command again")
 
 
 def _join_cluster(address: str) -> None:

@@ -14,6 +14,7 @@ import pytest
 from ray.scripts.scripts import start
 
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.processes import Child
 from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with, write_program
 
@@ -34,7 +35,13 @@ while "CODE" not in os.environ:
 sys.exit(int(os.environ["CODE"]))
 """
 RAY = """
-if "RAY_FAILS" in os.environ:
+with open(f"starts-{os.environ['SLURMD_NODENAME']}", "a") as starts:
+    is_failing = starts.tell() < int(os.environ.get("RAY_FAILS", "0"))
+    starts.write("x")
+if is_failing:
+    (folder,) = (word.partition("=")[2] for word in sys.argv if word.startswith("--temp-dir"))
+    os.makedirs(f"{folder}/session_latest/logs", exist_ok=True)
+    pathlib.Path(folder, "session_latest/logs/raylet.out").write_text("Check failed: no agent\\n")
     sys.exit("no memory")
 if "--head" in sys.argv:
     head = socket.create_server(("127.0.0.1", int(os.environ["RAY_ADDRESS"].rpartition(":")[2])))
@@ -168,7 +175,15 @@ def test_a_job_of_an_array_leaves_a_faulty_node_and_touches_no_other_job(user: S
     assert (user.slurm.folder / "signalled").read_text() == f"{JOB}_3"
 
 
-def test_a_head_that_does_not_start(user: Submitter) -> None:
-    code, log = user.finish("harness", RAY_FAILS="1")
+def test_a_slow_start_of_ray_is_retried_on_every_node(user: Submitter) -> None:
+    code, log = user.finish("harness", CODE="0", RAY_FAILS="2")
+    assert code == 0, log
+
+
+def test_a_head_that_does_not_start_leaves_its_logs(user: Submitter) -> None:
+    code, log = user.finish("harness", RAY_FAILS="3")
     assert (code, user.slurm.asked) == (1, [])
+    kept = list(user.root.glob("slurm-*/logs/raylet.out"))
+    assert len(kept) == 3
+    assert mentions(log, "no agent", *(file.parents[1] for file in kept))
     assert "no memory" in log

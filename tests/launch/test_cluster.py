@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -76,8 +77,11 @@ def test_the_ray_client_is_refused() -> None:
 def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPatch) -> None:
     begun: list[str] = []
 
-    def init(address: str, **_options: object) -> None:
+    folders = set[Path]()
+
+    def init(address: str, _temp_dir: str, **_options: object) -> None:
         begun.append(address)
+        folders.add(Path(_temp_dir).parent)
         if len(begun) <= busy:
             raise Exception("The current node timed out during startup. This could happen")  # Ray's real message
 
@@ -86,6 +90,7 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
     if busy == cluster.START_ATTEMPTS:
         with raises_naming(ConfigError, cluster.START_ATTEMPTS), connect_to_ray(None):
             pass
+        folders.pop().rmdir()  # it was kept, because Ray's logs say why it did not start
     else:
         with connect_to_ray(None):
             pass

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 import stat
 import tempfile
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from ray.exceptions import RaySystemError
 
 from harness.core.errors import ConfigError
 from harness.launch import cluster
@@ -46,6 +49,28 @@ def test_tmpdir_is_used_unless_it_is_too_long(
     assert first.parent == Path("/tmp" if excess else tmpdir)
     assert first != second
     assert not first.exists()
+
+
+@pytest.mark.parametrize(
+    ("error", "is_kept"),
+    [(RaySystemError("no raylet"), True), (ConfigError("a typo"), False), (KeyboardInterrupt(), False)],
+)
+def test_the_logs_of_ray_are_kept_if_it_fails(
+    error: BaseException, is_kept: bool, folders: list[Path], capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(type(error)), cluster.connect_to_ray(None):
+        raise error
+    (folder,) = folders
+    assert (folder.exists(), str(folder) in capsys.readouterr().err) == (is_kept, is_kept)
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def test_the_logs_of_a_ray_that_has_died_survive_ctrl_c(folders: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster, "ray", Mock(nodes=lambda: [{"Alive": False}]))
+    with pytest.raises(KeyboardInterrupt), cluster.connect_to_ray(None):
+        raise KeyboardInterrupt
+    assert folders[0].exists()
+    shutil.rmtree(folders[0])
 
 
 @pytest.mark.usefixtures("folders")
