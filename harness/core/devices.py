@@ -9,7 +9,7 @@ import platform
 import re
 import shutil
 import sysconfig
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from harness.core.errors import ConfigError, first_line
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
 FABRIC_REMEDY = "use another node, or ask an administrator to start nvidia-fabricmanager on this one"
+SELF_TEST_TOLERANCE = 0.25  # in standard deviations of the output; rounding to bfloat16 causes errors of up to 0.03
 DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
 # the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
 OLDEST_DRIVER = {"12": 525, "13": 580}
@@ -52,12 +53,39 @@ def has_streams(device: torch.device) -> bool:
 
 
 def require_gpu(device: str) -> None:
-    """Raise ConfigError unless torch can compute on this GPU.
+    """Raise ConfigError unless torch can compute on this GPU, and gets the same results as on the CPU.
 
-    Only a computation shows this: torch also finds GPUs that are too old for its kernels.
+    Only a computation shows this: torch also finds GPUs that are too old for its kernels. The test changes neither
+    torch's settings nor its random state.
     """
     with explain_unusable_gpu():
         torch.ones(1, device=device).item()
+        wrong = _find_wrong_operation(torch.device(device))
+    if wrong:
+        problem = f"{platform.node()}: GPU {device} failed its self-test, because {wrong} differs from the CPU's"
+        raise ConfigError(problem, "exclude this node, and report it to an administrator")
+
+
+def _find_wrong_operation(device: torch.device) -> str | None:
+    """Compare a convolution and a matrix product with the CPU; half precision uses other parts of a GPU than float32.
+
+    The outputs are large enough to occupy every multiprocessor.
+    """
+    generator = torch.Generator().manual_seed(0)
+    operations: dict[str, tuple[Callable[..., Tensor], list[tuple[int, ...]]]] = {
+        "a convolution": (torch.conv2d, [(16, 16, 34, 34), (64, 16, 3, 3)]),
+        "a matrix product": (torch.matmul, [(2048, 32), (32, 2048)]),
+    }
+    half = torch.bfloat16 if supports_bfloat16(device) else torch.float16
+    for name, (operation, shapes) in operations.items():
+        inputs = [torch.randn(shape, generator=generator) for shape in shapes]
+        expected = operation(*inputs)
+        tolerance = SELF_TEST_TOLERANCE * float(expected.std())
+        for dtype in (torch.float32, half):
+            computed = operation(*(tensor.to(device, dtype) for tensor in inputs))
+            if not torch.allclose(computed.cpu().float(), expected, rtol=0, atol=tolerance):
+                return f"{name} in {str(dtype).removeprefix('torch.')}"
+    return None
 
 
 @contextmanager

@@ -50,6 +50,18 @@ class DataError(UserError):
     """Raised if a dataset is missing, damaged, or different from what the run expects."""
 
 
+class FaultyGpuError(RuntimeError):
+    """Raised on every rank of a run that has diverged, if the GPUs of `ranks` then fail their self-test."""
+
+    def __init__(self, problem: str, ranks: list[int]) -> None:
+        super().__init__(problem, ranks)
+        self.problem = problem
+        self.ranks = ranks
+
+    def __str__(self) -> str:
+        return self.problem
+
+
 def first_line(error: BaseException) -> str:
     """Return the first line of an error message; if the message is empty, return the type of the error."""
     lines = str(error).strip().splitlines()

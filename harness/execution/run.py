@@ -22,6 +22,7 @@ from harness.core.devices import is_accelerator
 from harness.core.errors import (
     CustomCodeError,
     DataError,
+    FaultyGpuError,
     UserError,
     classify_custom_error,
     describe_error,
@@ -30,6 +31,7 @@ from harness.core.errors import (
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import RunContext
+from harness.execution.divergence import confirm_divergence
 from harness.execution.evaluate import evaluate, evaluate_together
 from harness.execution.pretrain import pretrain
 from harness.execution.progress_file import read_progress
@@ -139,9 +141,13 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
     try:
         with _blame_custom_code(group[0].runs), _explain_out_of_memory(group[0]), explain_compiler_failure():
             for run, record in _pretrain_or_evaluate(group, context):
-                ended[run.record.key] = run.end(record)
+                if record.state == "diverged":
+                    unfinished = [other for other in group if other.record.key not in ended]
+                    ended[run.record.key] = run.end(confirm_divergence(record, unfinished))
+                else:
+                    ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record
-    except (TakenOverError, Stopped):
+    except (TakenOverError, Stopped, FaultyGpuError):
         raise
     except Exception as error:
         reason = _disk_full_error(group[0].runs) if is_disk_full(error) else error

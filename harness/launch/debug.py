@@ -9,6 +9,7 @@ from bdb import BdbQuit
 from collections.abc import Callable
 from dataclasses import replace
 
+from harness.core.devices import require_gpu
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import describe_error
 from harness.core.parallel_map import usable_cores
@@ -39,6 +40,8 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
     resources = predict_resources(plan, replace(site, devices=1, gpu_share=1.0), gpus)
     write_specs(plan, site.runs)
     context = replace(make_run_context(plan, site), device="cuda:0" if first_gpu else "cpu")
+    if first_gpu:
+        require_gpu(context.device)
     if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray session, as in a notebook
         del os.environ["PYTHONBREAKPOINT"]
     for note in check_compilations(list_compile_checks(plan, resources), context):

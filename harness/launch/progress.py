@@ -73,7 +73,7 @@ class RunSnapshot:
     run: NeededRun
     status: str
     progress: RunProgress | None
-    divergence: str = ""  # the message that gives the step at which the run diverged
+    divergence: str = ""  # the message that says at which step and on which nodes the run diverged
 
     @property
     def fraction_done(self) -> float:
@@ -137,7 +137,9 @@ def _read_divergence(runs: RunsFolder, key: str, status: str) -> str:
     record = runs.read_all([key]).get(key)  # unreadable records are reported later, when the results are read
     if record is None or record.state != "diverged":
         return ""
-    return escape_controls(record.error or "")
+    nodes = ", ".join(record.environment.get("nodes", ["an unknown node"]))
+    repeat = f"to repeat it, run `harness clean --retire {key} --reason TEXT` and then the same command"
+    return escape_controls(f"{record.error} (on {nodes}; {repeat})")
 
 
 def read_snapshot(run: NeededRun, runs: RunsFolder) -> RunSnapshot:

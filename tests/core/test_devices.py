@@ -1,7 +1,8 @@
-"""Check the copying of arrays to a device, and the remedy for a GPU that torch cannot use."""
+"""Check the copying of arrays to a device, the self-test of a GPU, and the remedy for an unusable GPU."""
 
 from __future__ import annotations
 
+import platform
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -12,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays_of
 
-from harness.core.devices import copy_arrays_to_device, suggest_gpu_remedy
+from harness.core.devices import copy_arrays_to_device, require_gpu, suggest_gpu_remedy
 from harness.core.errors import ConfigError
 from harness.planning.machines import list_local_gpus
 from tests.support.messages import mentions, raises_naming
@@ -78,3 +79,26 @@ def test_a_torch_without_cuda_is_refused_on_a_machine_with_gpus(
         list_local_gpus()
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     assert list_local_gpus() == []
+
+
+@pytest.mark.parametrize("device", ["cpu", pytest.param("cuda:0", marks=pytest.mark.gpu)])
+def test_the_self_test_leaves_the_random_state_alone(device: str) -> None:
+    get_states = [torch.get_rng_state] if device == "cpu" else [torch.get_rng_state, torch.cuda.get_rng_state]
+    before = [get_state() for get_state in get_states]
+    require_gpu(device)
+    assert all(torch.equal(get_state(), state) for get_state, state in zip(get_states, before, strict=True))
+
+
+@pytest.mark.parametrize(("operation", "wrong"), [("conv2d", torch.nan), ("matmul", 100.0)])
+def test_one_wrong_number_fails_the_self_test(operation: str, wrong: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    compute = getattr(torch, operation)
+
+    def compute_wrongly(*inputs: torch.Tensor) -> torch.Tensor:
+        result = compute(*(tensor.float() for tensor in inputs))
+        if inputs[0].dtype == torch.bfloat16:
+            result.view(-1)[1000] = wrong
+        return result
+
+    monkeypatch.setattr(torch, operation, compute_wrongly)
+    with raises_naming(ConfigError, platform.node(), "bfloat16"):
+        require_gpu("cpu")

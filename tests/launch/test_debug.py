@@ -75,9 +75,11 @@ def test_runs_train_on_the_gpu_if_there_is_one(
     gpus: list[tuple[str, int, bool]], device: str, plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(debug, "list_local_gpus", lambda: gpus)
+    monkeypatch.setattr(debug, "require_gpu", self_test := Mock())
     monkeypatch.setattr(debug, "execute_run", execute := Mock(return_value=Mock(state="done")))
     execute_in_process(plan_cell(), site, print)
     assert [call.args[1].device for call in execute.call_args_list] == [device, device]
+    assert self_test.call_count == len(gpus[:1])
 
 
 @pytest.mark.slow

@@ -146,6 +146,16 @@ def test_a_collapse_is_named_when_its_run_ends(queue: RunQueue, hold: Callable[[
     assert any(mentions(line, "collapsed", run_title(queue.plan.runs[0]), "1:05") for line in said)
 
 
+def test_a_divergence_names_its_nodes_and_how_to_repeat_it(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
+    run = queue.plan.runs[0]
+    attempt = hold(run.key)
+    attempt.end(replace(attempt.record, state="diverged", error="at step 17", environment={"nodes": ["n1", "n2"]}))
+    said = list[str]()
+    with Progress(queue, said.append):
+        queue.end(run, "diverged")
+    assert any(mentions(line, 17, "n1", "n2", f"harness clean --retire {run.key}") for line in said)
+
+
 def test_a_table_that_cannot_be_written_ends_no_run(queue: RunQueue) -> None:
     calls = threading.Semaphore(0)
     said = list[str]()

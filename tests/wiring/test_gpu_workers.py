@@ -230,6 +230,7 @@ def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pyt
     monkeypatch.setenv("HARNESS_THREADS", "5")
     monkeypatch.setattr("harness.launch.debug.list_local_gpus", lambda: [("GPU", memory_gb * 10**9, True)])
     monkeypatch.setenv("HARNESS_COMPILE", "0")
+    monkeypatch.setattr("harness.launch.debug.require_gpu", lambda _: None)
     monkeypatch.setattr("harness.launch.debug.execute_run", note_run)
     start_study(batch=IMAGES_PER_GPU, debug=True)
 
