@@ -11,6 +11,7 @@ RAY_ENVIRONMENT = {
     "RAY_TRAIN_METRICS_ENABLED": "0",
     "RAY_TRAIN_ENABLE_PRINT_PATCH": "0",  # otherwise each printed line appears twice in the run's log
     "TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1",
+    "PYTHONUNBUFFERED": "1",  # also for C's stdout, where NCCL prints; a crash would lose the buffered lines
     # do not start processes that the harness never uses
     "RAY_prestart_worker_first_driver": "0",
     "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",

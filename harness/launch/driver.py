@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -56,6 +57,11 @@ class TrialSetup:
     def placement_file(self, trial_id: str) -> Path:
         """Return the file that stores a trial's placement group id and the node id of each rank."""
         return self.folder / f"placement-{trial_id}"
+
+    def read_nodes(self, trial_id: str) -> list[str]:
+        """Return the node of each rank of a multi-worker trial; none if its workers have not started."""
+        file = self.placement_file(trial_id)
+        return list(json.loads(file.read_bytes())["nodes"]) if file.exists() else []
 
 
 def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:

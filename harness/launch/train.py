@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -14,12 +13,21 @@ import ray.train.torch
 from ray.train.backend import Backend
 from torch.distributed import DistError
 
-from harness.core.errors import GLOO_ERROR_MARKER, PROCESS_DIED, ConfigError, CustomCodeError, describe_error
+from harness.core.errors import (
+    GLOO_ERROR_MARKER,
+    PROCESS_DIED,
+    ConfigError,
+    CustomCodeError,
+    FaultyGpuError,
+    describe_error,
+)
 from harness.core.files import write_json
 from harness.launch.cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.driver import TrialSetup
+from harness.launch.native_output import redirect_output
 from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
 from harness.planning.gpus import Resources
+from harness.tracking.records import RunsFolder
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
 
@@ -30,10 +38,15 @@ class RunInterruptedError(Exception):
 
 @dataclass(kw_only=True)
 class CheckedTorchConfig(ray.train.torch.TorchConfig):
-    """Makes Ray Train call `check` with each worker's device, and write the placement to `placement_file`."""
+    """Makes Ray Train call `check` with each worker's device, and write the placement to `placement_file`.
+
+    The workers' output and NCCL's flight recorder go to `run_folder`.
+    """
 
     check: Callable[[str], None]
     placement_file: Path
+    run_folder: Path
+    trial_id: str
 
     @property
     def backend_cls(self) -> type[Backend]:
@@ -46,6 +59,7 @@ class _CheckedTorchBackend(Backend):
     share_cuda_visible_devices = True  # required by NCCL
 
     def on_start(self, worker_group: Any, backend_config: Any) -> None:
+        worker_group.execute(_keep_evidence, backend_config.run_folder, backend_config.trial_id)
         group = worker_group.execute_single(0, _find_own_group)
         nodes = worker_group.execute(find_own_node)
         write_json(backend_config.placement_file, {"group": group, "nodes": nodes})
@@ -58,6 +72,14 @@ class _CheckedTorchBackend(Backend):
 
     def on_shutdown(self, worker_group: Any, backend_config: Any) -> None:
         ray.train.torch.TorchConfig().backend_cls().on_shutdown(worker_group, backend_config)
+
+
+def _keep_evidence(run_folder: Path, trial_id: str) -> None:
+    """Keep this worker's output, and let torch's flight recorder save the last collectives after a timeout."""
+    redirect_output(run_folder, trial_id, ray.train.get_context().get_world_rank())
+    os.environ.setdefault("TORCH_FR_BUFFER_SIZE", "2000")
+    os.environ.setdefault("TORCH_NCCL_DUMP_ON_TIMEOUT", "1")
+    os.environ.setdefault("TORCH_FR_DUMP_TEMP_FILE", str(run_folder / "nccl_trace_rank_"))
 
 
 def _find_own_group() -> str:
@@ -92,7 +114,7 @@ def train_with_workers(
 
     Ray Train's retries are disabled, because the searcher retries all runs, whatever their number of workers.
     """
-    placement_file = setup.placement_file(name)
+    run_folder = RunsFolder(Path(setup.context.runs)).run_folder(config["key"])
     resources = Resources(**config["resources"])
     per_worker: dict[str, float] = {"CPU": resources.cpus}
     if resources.gpu:
@@ -104,7 +126,9 @@ def train_with_workers(
             backend="nccl" if resources.gpu else "gloo",
             timeout_s=int(setup.context.silent_rank_s),
             check=check,
-            placement_file=placement_file,
+            placement_file=setup.placement_file(name),
+            run_folder=run_folder,
+            trial_id=name,
         ),
         scaling_config=ray.train.ScalingConfig(
             num_workers=resources.workers,
@@ -123,22 +147,15 @@ def train_with_workers(
     try:
         report: Report = trainer.fit().return_value
     except ray.train.WorkerGroupError as error:
-        raise find_cause(error.worker_failures or {0: error}, read_nodes(placement_file)) from None
+        raise find_cause(error.worker_failures or {0: error}, setup.read_nodes(name)) from None
     except ray.train.ControllerError as error:
         # Tune keeps one idle process and its GPU until the next trial, and the workers may be waiting for that GPU.
         if "StartupTimeout" in type(error.controller_failure).__name__:
             raise RunInterruptedError from None
         if isinstance(error.controller_failure, NodeError):
             raise error.controller_failure from None
-        raise NodeError(describe_error(error.controller_failure), read_nodes(placement_file)) from None
-    return report | {"nodes": read_nodes(placement_file)}
-
-
-def read_nodes(placement_file: Path) -> list[str]:
-    """Return the node of each rank; none if the workers have not started."""
-    if not placement_file.exists():
-        return []
-    return list(json.loads(placement_file.read_bytes())["nodes"])
+        raise NodeError(describe_error(error.controller_failure), setup.read_nodes(name)) from None
+    return report | {"nodes": setup.read_nodes(name)}
 
 
 def _train_worker(config: dict[str, Any]) -> Report:
@@ -152,6 +169,8 @@ def find_cause(failures: dict[int, Exception], nodes: list[str]) -> Exception:
     cause = failures[rank]
     if isinstance(cause, RunInterruptedError | CustomCodeError):  # no node is to blame
         return cause
+    if isinstance(cause, FaultyGpuError):  # every rank raises it
+        return NodeError(str(cause), list(dict.fromkeys(nodes[rank] for rank in cause.ranks)))
     if type(cause).__module__.startswith("ray."):
         return NodeError(f"rank {rank}: {PROCESS_DIED}", [nodes[rank]])
     if _is_broken_connection(cause):  # any node may have broken it

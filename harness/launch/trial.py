@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import gc
 import math
+import os
 import time
 from collections.abc import Callable
 from concurrent.futures import wait
-from contextlib import suppress
+from contextlib import redirect_stderr, redirect_stdout, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -30,7 +31,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.cluster import NodeError, check_this_node, find_own_node
 from harness.launch.driver import TrialSetup
-from harness.launch.train import Report, RunInterruptedError, read_nodes, train_with_workers
+from harness.launch.train import Report, RunInterruptedError, train_with_workers
 from harness.planning.gpus import Resources
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.code_version import current_commit
@@ -43,6 +44,8 @@ MIN_POLL_S = 0.25
 MAX_POLL_S = 30.0
 # The commit that this process imported; the checkout may have changed since the driver started.
 _OWN_COMMIT = current_commit()
+# It is never closed, because a logging handler may keep it for later runs.
+_NOWHERE = os.fdopen(os.open(os.devnull, os.O_WRONLY), "w", encoding="utf-8", errors="replace", closefd=False)
 
 
 def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
@@ -62,7 +65,7 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
         tune.report({"state": "waiting"})
         trial_id = tune.get_context().get_trial_id()
         work = partial(train_with_workers, check, execute, config, setup, trial_id)
-        find_nodes = partial(read_nodes, setup.placement_file(trial_id))
+        find_nodes = partial(setup.read_nodes, trial_id)
     try:
         last_report = _report_while_working(work, find_nodes, config, RunsFolder(Path(setup.context.runs)))
     except RunInterruptedError:
@@ -155,7 +158,8 @@ def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) ->
     )
     stop_files = _StopFiles(setup.stop_file(), setup.stop_file(config["key"]))
     try:
-        with refuse_breakpoints():
+        # The run copies what Python prints to its log, which would get it a second time with the native output.
+        with refuse_breakpoints(), redirect_stdout(_NOWHERE), redirect_stderr(_NOWHERE):
             record = execute_run(config["key"], context, config["companions"], stop_files.exist)
     except Stopped:
         if is_listed(setup.stop_file(config["key"])):

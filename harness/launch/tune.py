@@ -28,6 +28,7 @@ from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import PROCESS_DIED, ConfigError, describe_error
+from harness.core.paths import display_path
 from harness.core.text import Say, pluralize
 from harness.execution.context import RunContext
 from harness.launch.cluster import (
@@ -55,6 +56,14 @@ from harness.launch.driver import (
     write_specs,
 )
 from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
+from harness.launch.native_output import (
+    NCCL_TIMEOUT,
+    list_relevant_lines,
+    move_output_to_log,
+    name_crash,
+    redirect_output,
+    restore_output,
+)
 from harness.launch.node_health import FAULTY_AFTER_RUNS, NodeHealth
 from harness.launch.peers import Claims, LeftToPeersError
 from harness.launch.progress import Progress
@@ -75,7 +84,7 @@ from harness.planning.gpus import (
 )
 from harness.planning.plan import Plan, PlannedRun, run_title
 from harness.planning.site import Site
-from harness.tracking.records import FINISHED_STATES
+from harness.tracking.records import FINISHED_STATES, RunsFolder
 
 RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
 SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
@@ -261,9 +270,13 @@ def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
 
 
 def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
-    from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does not need
+    with restore_output():
+        if config["resources"]["workers"] == 1:
+            run_folder = RunsFolder(Path(setup.context.runs)).run_folder(config["key"])
+            redirect_output(run_folder, tune.get_context().get_trial_id(), rank=0)
+        from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does not need
 
-    run_trial(config, setup)
+        run_trial(config, setup)
 
 
 def request_resources(config: dict[str, Any], own_node: str) -> tune.PlacementGroupFactory:
@@ -449,18 +462,22 @@ class PlanSearcher(Searcher):
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
         """End the run of a trial, or put it back."""
         trial = self._trials.pop(trial_id)
+        outputs = move_output_to_log(self._queue.runs.log_file(trial.run.key), trial_id)
+        hang = self._queue.hangs.pop(trial.run.key, None)
         if error:
             self._release_workers(trial_id)
+            self._blame_hang(trial_id, trial, outputs, hang)
         if trial.state in FINISHED_STATES:
             self._note_success(trial)
             self._queue.end(trial.run, trial.state)
         elif error:
-            self._retry_or_fail(trial)
+            self._retry_or_fail(trial, outputs)
         elif trial.state == "failed":  # the trial did not raise, because a retry would not help
             self._queue.fail(trial.run, trial.error)
         else:
             self._queue.put_back(trial.run)
         for companion in trial.companions:
+            self._queue.hangs.pop(companion.key, None)
             self._queue.put_back(companion)
 
     def _note_success(self, trial: _Trial) -> None:
@@ -470,8 +487,23 @@ class PlanSearcher(Searcher):
         if new := set(self._health.list_faulty()).difference(known):
             self._say(f"avoiding {name_hosts(new)}: runs that failed there succeeded on other nodes")
 
-    def _retry_or_fail(self, trial: _Trial) -> None:
-        error = _locate_error(trial.error, trial.nodes)
+    def _blame_hang(self, trial_id: str, trial: _Trial, outputs: Mapping[int, str], hang: str | None) -> None:
+        """After a hang, blame the ranks for which the others waited, or all ranks if that is unknown.
+
+        The rank whose death Ray reports is innocent: torch aborts the waiting ranks, and the watchdog kills rank 0.
+        """
+        waiting = {rank for rank, output in outputs.items() if NCCL_TIMEOUT in output}
+        if not waiting and not hang:
+            return
+        nodes = trial.nodes
+        with suppress(OSError):  # shared storage can fail temporarily
+            nodes = self._setup.read_nodes(trial_id) or nodes
+        silent = [node for rank, node in enumerate(nodes) if rank not in waiting]
+        trial.nodes = list(dict.fromkeys(silent or nodes))
+        trial.error = f"the run hung: {hang or 'NCCL timed out waiting for a rank'}"
+
+    def _retry_or_fail(self, trial: _Trial, outputs: Mapping[int, str]) -> None:
+        error = _locate_error(name_crash(trial.error, outputs), trial.nodes)
         # In a smoke test, every attempt checkpoints its first step, and a faulty node should be reported, not avoided.
         retries = SMOKE_TEST_RETRIES
         step = 0
@@ -485,10 +517,14 @@ class PlanSearcher(Searcher):
                 self._health.note_failure(trial.run.key, trial.nodes)
         self._queue.log_failure(trial.run, error)
         self._failures[trial.run.key].append(_Failure(step, trial.nodes))
-        if self._count_failures(trial.run, step) > retries:
+        log = display_path(self._queue.runs.log_file(trial.run.key))
+        gives_up = self._count_failures(trial.run, step) > retries
+        self._say(f"{'giving up on' if gives_up else 'retrying'} {run_title(trial.run)}: {error} (log: {log})")
+        for line in list_relevant_lines(outputs):
+            self._say(f"  {line}")
+        if gives_up:
             self._fail_or_leave_node(trial.run, error)
         else:
-            self._say(f"retrying {run_title(trial.run)}: {error}")
             self._queue.put_back(trial.run)
 
     def _fail_or_leave_node(self, run: PlannedRun, error: str) -> None:

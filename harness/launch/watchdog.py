@@ -52,6 +52,7 @@ class Watchdog:
                 owner = read_lease(folder)
                 if owner and (problem := self._find_problem(folder)):
                     self._say(f"{folder}: {problem}; killing process {owner.pid} on {owner.host}")
+                    self._queue.hangs[key] = problem
                     kill_process(owner)
 
     def _find_problem(self, folder: Path) -> str:

@@ -2,7 +2,7 @@
 
     runs/<key>/
         spec.json           the settings; needs no checksum, because the key is its hash
-        run.log             everything that the run has printed
+        run.log             everything that the run has printed, including native code
         attempt-1/
             started.json    the record with which the attempt began
             record.json     the record with which it ended

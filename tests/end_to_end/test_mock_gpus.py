@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 from pathlib import Path
 
@@ -12,10 +13,12 @@ import pytest
 
 from harness.core.lease import read_lease
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.launch.native_output import NCCL_TIMEOUT
 from harness.tracking.records import Record, RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.gpu import check_against_cpu, read_losses
+from tests.support.messages import mentions
 from tests.support.mock_cuda import MODELS, describe_gpus
 from tests.support.processes import Child
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
@@ -71,15 +74,19 @@ def describe_machines(records: dict[str, Record]) -> dict[str, tuple[str, int]]:
     return {kind: (record.environment["device"], record.environment["world"]) for kind, record in records.items()}
 
 
-def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(mock_cuda: Path, tmp_path: Path) -> None:
+def test_a_table_from_jpegs_on_two_gpus_survives_a_crash(mock_cuda: Path, tmp_path: Path) -> None:
     checkout = prepare_jpeg_table(tmp_path, pause_s=5.0)
     command = checkout.command("run", *TABLE, HARNESS_DEVICES="2", **describe_gpus(mock_cuda))
     with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as driver:
         checkpoint, *_ = driver.until(lambda: list(checkout.home.glob("runs/*/*/checkpoints/checkpoint-*.pt")))
-        os.kill(read_lease(checkpoint.parents[1]).pid, signal.SIGKILL)  # the other rank waits in a collective
+        os.kill(read_lease(checkpoint.parents[1]).pid, signal.SIGSEGV)  # the other rank waits in a collective
         checkout.hurry()
         printed, _ = driver.communicate()
     assert driver.returncode == 0, printed
+    log = checkpoint.parents[2] / "run.log"
+    assert mentions(printed, socket.gethostname(), "Segmentation fault", log)
+    assert mentions(log.read_text(), "Segmentation fault", "loop.py"), "faulthandler's traceback"
+    assert not list(log.parent.glob("output-*"))
 
     found = read_records(checkout.home)
     assert describe_machines(found) == {"pretrain": (MODELS["h100"].name, 2), "linear": (MODELS["h100"].name, 1)}
@@ -88,6 +95,54 @@ def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(mock_cuda: Path, tmp_pat
     for record in found.values():
         assert len(read_losses(on_cpu, record.key)) > 1
         check_against_cpu(record.key, RunsFolder(checkout.home / "runs"), on_cpu, within=1e-4)
+
+
+def plant_once(checkout: Checkout, marker: Path, fault: str) -> None:
+    """Let rank 1 create the file `marker` and execute a line of code, before the third step of the first attempt."""
+    lines = [
+        "if self.done == 2 and self._ranks.plan.rank == 1 and 'attempt-1' in str(self._checkpoints.folder):",
+        f"    open('{marker}', 'w').close()",
+        f"    {fault}",
+    ]
+    checkout.plant("training/loop.py", "        task = self.task\n", "".join(f"        {line}\n" for line in lines))
+
+
+@pytest.mark.soak
+def test_a_gpu_that_begins_to_compute_nan_changes_no_result(mock_cuda: Path, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
+    marker = tmp_path / "nan"
+    plant_once(checkout, marker, "pass")
+    variables = describe_gpus(mock_cuda) | {"HARNESS_DEVICES": "2", "MOCK_GPU_NAN": str(marker)}
+    with Child(
+        **checkout.command("run", *TABLE, **variables), stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as driver:
+        # the first failure follows the divergence, and the second comes before the next attempt begins
+        driver.until(
+            lambda: any(log.read_text().count("attempt failed") == 2 for log in checkout.home.glob("runs/*/run.log"))
+        )
+        marker.unlink()
+        printed, _ = driver.communicate()
+    assert driver.returncode == 0, printed
+    assert sum(mentions(line, socket.gethostname(), "cuda:1") for line in printed.splitlines()) == 2, printed
+    runs = RunsFolder(checkout.home / "runs")
+    key = read_records(checkout.home)["pretrain"].key
+    assert runs.attempt_folder(key).name == "attempt-2"
+    check_against_cpu(key, runs, compute_on_cpu(checkout, "run", *TABLE))
+
+
+@pytest.mark.soak
+def test_a_hanging_rank_leaves_a_timeout_and_a_flight_record(mock_cuda: Path, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
+    marker = tmp_path / "hang"
+    plant_once(checkout, marker, f"time.sleep(5); __import__('os').unlink('{marker}'); time.sleep(3600)")
+    checkout.change("execution/context.py", "silent_rank_s: float = 900.0", "silent_rank_s: float = 60.0")
+    variables = {"HARNESS_DEVICES": "2", "MOCK_NCCL_HANG": str(marker), "TORCH_NCCL_WAIT_TIMEOUT_DUMP_MILSEC": "3000"}
+    printed = succeed(checkout, "run", *TABLE, **describe_gpus(mock_cuda), **variables)
+    folder = checkout.home / "runs" / read_records(checkout.home)["pretrain"].key
+    assert mentions(printed, "[rank 0] ", NCCL_TIMEOUT)
+    waiting = {line.partition("]")[0] for line in (folder / "run.log").read_text().splitlines() if NCCL_TIMEOUT in line}
+    assert waiting == {"[rank 0"}, "the searcher blames the ranks that have not timed out"
+    assert sorted(file.name for file in folder.glob("nccl_trace_*")) == ["nccl_trace_rank_0", "nccl_trace_rank_1"]
 
 
 @pytest.mark.soak

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from harness.planning.plan import Plan, PlannedRun, make_plan
 from harness.planning.simulation import predict_run_hours, simulate_schedule
 from harness.planning.site import Site
 from harness.tracking.records import RunsFolder
+from tests.support.nccl_output import OUTPUT_AFTER_TIMEOUT
 
 pytest.importorskip("ray.tune")
 from harness.launch import tune
@@ -73,6 +75,32 @@ def faulty_nodes(count: int, after: float = AT_ONCE, since: float = 0.0) -> Faul
     return lambda attempt, node: max(after, since - attempt.start) if node < count else math.inf
 
 
+@dataclass(frozen=True)
+class Hang:
+    """A fault of nodes on which ranks hang. NCCL aborts the waiting ranks, and Ray reports the first one's death."""
+
+    nodes: tuple[int, ...]
+    is_in_kernel: bool = False  # then the hanging ranks time out too
+
+    def __call__(self, _attempt: Attempt, node: int) -> float:
+        return 15 * MINUTE if node in self.nodes else math.inf
+
+
+@dataclass(frozen=True)
+class NotANumber:
+    """A fault of the first nodes, whose GPUs compute NaN from the time `since`, and then fail their self-test."""
+
+    count: int
+    since: float
+
+    def __call__(self, attempt: Attempt, node: int) -> float:
+        return faulty_nodes(self.count, since=self.since)(attempt, node)
+
+
+def diverging_method(attempt: Attempt, _node: int) -> float:
+    return MINUTE if attempt.run.cells[0] == "table5b:simclr" else math.inf
+
+
 def preemptions(attempt: Attempt, node: int) -> float:
     """Preempt one node twice a minute for an hour; one percent of a pretraining run takes almost four minutes."""
     return MINUTE / 2 if node == 0 and attempt.start < 1 else math.inf
@@ -91,8 +119,8 @@ class SimulatedCluster:
         site = Site(home=folder, data=folder, tracking_uri="")
         self.queue = RunQueue(plan_table(), site.runs)
         self.resources = predict_resources(plan_table(), site, ClusterGpus(8 * node_count, gpu_memory_gb))
-        setup = TrialSetup(RunContext(runs=str(site.runs.path), data="", commit=""), folder, {})
-        self.searcher = tune.PlanSearcher(self.queue, self.resources, setup, lambda _: None)
+        self.setup = TrialSetup(RunContext(runs=str(site.runs.path), data="", commit=""), folder, {})
+        self.searcher = tune.PlanSearcher(self.queue, self.resources, self.setup, lambda _: None)
         self.fault = fault
         self.node_ids = [f"node{node}" for node in range(node_count)]
         self.waiting: dict[str, dict[str, Any]] = {}
@@ -100,6 +128,7 @@ class SimulatedCluster:
         self.saved: dict[str, float] = {}
         self.now = 0.0
         self.attempts = 0
+        self.avoided: set[str] = set()
         self.idle_hours = 0.0  # of all nodes, while a pretraining run has not begun
 
     def run(self) -> None:
@@ -120,6 +149,7 @@ class SimulatedCluster:
             if not isinstance(config, dict):
                 return
             self.waiting[str(self.attempts)] = config
+            self.avoided.update(config["avoided_nodes"])
             self.attempts += 1
 
     def _place_waiting_trials(self) -> None:
@@ -150,13 +180,32 @@ class SimulatedCluster:
         node = min(attempt.nodes, key=lambda node: self.fault(attempt, node))
         has_failed = self.fault(attempt, node) < attempt.duration
         report: dict[str, Any] = {"state": "done"}
+        if has_failed and self.fault is diverging_method:
+            has_failed = False
+            report = {"state": "diverged"}
         if has_failed:
-            self._save_checkpoint(attempt, self.fault(attempt, node))
+            if isinstance(self.fault, Hang):
+                node = self._time_out(trial_id, attempt, self.fault)
+            elif isinstance(self.fault, NotANumber):
+                self.saved.pop(attempt.run.key, None)
+            else:
+                self._save_checkpoint(attempt, self.fault(attempt, node))
             report = {"state": "failed", "error": "a crash", "nodes": [self.node_ids[node]]}
         self.searcher.on_trial_result(trial_id, report)
         self.searcher.on_trial_complete(trial_id, error=has_failed)
         if has_failed and self.fault is preemptions:  # only now does Ray notice the loss, and get a new node
             self.node_ids[node] = f"node{node} after trial {trial_id}"
+
+    def _time_out(self, trial_id: str, attempt: Attempt, hang: Hang) -> int:
+        """Leave the files of an attempt that hung, with one rank for each node; return the first node that died."""
+        placement = {"group": "00" * 18, "nodes": [self.node_ids[node] for node in attempt.nodes]}
+        self.setup.placement_file(trial_id).write_text(json.dumps(placement))
+        waiting = [node for node in attempt.nodes if hang.is_in_kernel or node not in hang.nodes] or attempt.nodes
+        folder = self.queue.runs.run_folder(attempt.run.key)
+        folder.mkdir(parents=True, exist_ok=True)
+        for node in waiting:
+            (folder / f"output-{trial_id}-rank-{attempt.nodes.index(node)}.log").write_text(OUTPUT_AFTER_TIMEOUT)
+        return waiting[0]
 
     def _save_checkpoint(self, attempt: Attempt, trained: float) -> None:
         step_duration = attempt.run_duration / attempt.run.spec.updates
@@ -198,6 +247,13 @@ CASES = {
     "faults after a checkpoint": Case(fault=faulty_nodes(4, after=MINUTE), faulty=4, most_attempts=48 + 32 * 4),
     "four nodes become faulty": Case(fault=faulty_nodes(4, since=8), faulty=4, most_attempts=48 + 32 * 4),
     "two nodes a run": Case(fault=faulty_nodes(4), faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 4),
+    "a method that diverges": Case(fault=diverging_method, done=42, most_attempts=42 + 3, delay=0),
+    "four nodes begin to compute NaN": Case(fault=NotANumber(4, since=3), faulty=4, most_attempts=48 + 32 * 4),
+    "two nodes hang": Case(fault=Hang((13, 15)), nodes=16, faulty=2, gpu_memory_gb=40, most_attempts=48 + 32 * 2),
+    # Nothing tells which node of a run hangs, so their healthy partners are avoided too.
+    "two nodes hang in a kernel": Case(
+        fault=Hang((13, 15), is_in_kernel=True), nodes=16, faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 2
+    ),
 }
 
 
@@ -206,6 +262,7 @@ def test_table_5b_on_a_cluster_with_faults(case: Case, tmp_path: Path, monkeypat
     cluster = SimulatedCluster(case.nodes, case.gpu_memory_gb, case.fault, tmp_path)
     monkeypatch.setattr(tune, "list_nodes", lambda: dict.fromkeys(cluster.node_ids, NODE))
     monkeypatch.setattr(tune, "name_hosts", ", ".join)
+    monkeypatch.setattr(tune, "remove_placement_group", lambda _: None)
     monkeypatch.setattr(tune, "NODE_POLL_INTERVAL_S", 0.0)
     cluster.run()
     predicted = simulate_schedule(plan_table().runs, 8 * (case.nodes - case.faulty), cluster.resources)
@@ -214,3 +271,5 @@ def test_table_5b_on_a_cluster_with_faults(case: Case, tmp_path: Path, monkeypat
     assert cluster.now <= predicted.wall_hours + case.delay + 1e-6
     if not case.faulty:
         assert cluster.idle_hours == 0
+    if case.fault is diverging_method:
+        assert not cluster.avoided

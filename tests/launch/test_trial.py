@@ -14,7 +14,7 @@ import pytest
 import torch
 from torch.distributed import DistNetworkError
 
-from harness.core.errors import PROCESS_DIED, ConfigError
+from harness.core.errors import PROCESS_DIED, ConfigError, FaultyGpuError
 from harness.core.files import write_json
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.active_run import assign_ranks
@@ -187,3 +187,7 @@ def test_broken_connections_do_not_hide_the_cause_of_a_failure() -> None:
     assert (mentions(reason, 2, PROCESS_DIED), blamed) == (True, ["c"])
     assert find_cause(broken, nodes).args == ("DistNetworkError: reset", nodes)
     assert isinstance(find_cause(broken | {2: RunInterruptedError()}, nodes), RunInterruptedError)
+
+
+def test_a_faulty_gpu_is_blamed_on_its_node_whichever_rank_reports_it() -> None:
+    assert find_cause({0: FaultyGpuError("wrong numbers", [2])}, ["a", "b", "c"]).args == ("wrong numbers", ["c"])

@@ -292,6 +292,36 @@ def test_runs_that_fail_everywhere_ban_no_node(hand_out: Callable[..., Handout],
     assert "host-b" in runs.log_file(trials.keys[0]).read_text()
 
 
+def test_a_failure_shows_its_node_its_log_and_the_last_output(
+    hand_out: Callable[..., Handout], runs: RunsFolder
+) -> None:
+    trials = hand_out(1)
+    log = runs.log_file(trials.keys[0])
+    log.parent.mkdir(parents=True)
+    for _ in range(tune.RETRIES + 1):
+        trials.start()
+        output = log.with_name(f"output-{trials.trial(0).trial_id}-rank-0.log")
+        output.write_text("free(): invalid pointer\nFatal Python error: Aborted\n")
+        trials.said.clear()
+        trials.end_on("a", 0, PROCESS_DIED)
+        assert mentions("\n".join(trials.said), "host-a", log, "invalid pointer")
+    assert mentions(trials.queue.errors[trials.keys[0]], "host-a", "Aborted")
+    assert log.read_text().count("invalid pointer") == tune.RETRIES + 1
+
+
+def test_the_node_of_rank_0_is_not_blamed_alone_for_a_kill_by_the_watchdog(
+    hand_out: Callable[..., Handout], nodes: dict[str, dict[str, float]]
+) -> None:
+    nodes |= {"c": NODE, "d": NODE}
+    trials = hand_out(16)
+    trials.start()
+    trials.setup.placement_file(trials.trial(0).trial_id).write_text(json.dumps({"group": "?", "nodes": ["a", "b"]}))
+    trials.queue.hangs[trials.keys[0]] = "no training step"
+    trials.end_on("a", 0, PROCESS_DIED)
+    assert (trials.start(), trials.list_avoided(0)) == ([0], ["a", "b"])
+    assert "no training step" in trials.said[-1]
+
+
 def test_failures_by_chance_ban_no_node_on_which_runs_finish(hand_out: Callable[..., Handout]) -> None:
     trials = hand_out(*[8] * 7)
     for first in (0, 2):
@@ -572,7 +602,7 @@ def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
     assert outcome.statuses == dict.fromkeys(resources, "done")
     assert len(set(runs.read(wide).environment["nodes"])) == 1
     for key in resources:
-        (failure,) = runs.log_file(key).read_text().splitlines()
+        (failure,) = (line for line in runs.log_file(key).read_text().splitlines() if not line.startswith("[rank"))
         assert socket.gethostname() in failure
         assert "ECC error" in failure
 

@@ -35,7 +35,7 @@ def killed(monkeypatch: pytest.MonkeyPatch) -> list[LeaseOwner]:
 
 @pytest.fixture
 def hanging(runs: RunsFolder) -> Watchdog:
-    return Watchdog(SimpleNamespace(runs=runs, list_taken=lambda: ["run"]), print)
+    return Watchdog(SimpleNamespace(runs=runs, hangs={}, list_taken=lambda: ["run"]), print)
 
 
 def test_a_stalled_run_is_killed(hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt]) -> None:
@@ -57,6 +57,7 @@ def test_a_stalled_run_is_killed(hanging: Watchdog, killed: list[LeaseOwner], ho
     assert wait(0.9, done=12) == 0
     assert wait(8 / 60, done=12) == 1
     assert killed == [LeaseOwner.this_process()]
+    assert list(hanging._queue.hangs) == ["run"], "the searcher must not take the kill for a crash of rank 0"
     assert wait(0.5, done=99) == 1
     assert wait(5.0, done=100) == 1, "scoring a network takes time"
 

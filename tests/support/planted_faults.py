@@ -28,7 +28,7 @@ MESSAGES = {
 
 def problems_by_row(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
     """Return the first failure that `harness smoke-test` printed for each row of Table 5b; it names the run's log."""
-    lines = [line for line in ended.stdout.splitlines() if f"/{LOG_FILE}" in line]
+    lines = [line for line in ended.stdout.splitlines() if f"/{LOG_FILE}" in line and " failed: " in line]
     return {re.findall(r"table5b:(\w+)", line)[0]: line for line in reversed(lines)}
 
 

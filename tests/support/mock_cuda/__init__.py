@@ -66,7 +66,8 @@ def describe_gpus(
     """Return the environment variables with which a process sees these GPUs through the mock runtime in `folder`.
 
     Further variables plant faults. MOCK_GPU_BROKEN=node2:1 gives one GPU of one host an ECC error, and with
-    MOCK_GPU_START_ERROR=802, CUDA fails to start with this code.
+    MOCK_GPU_START_ERROR=802, CUDA fails to start with this code. MOCK_GPU_NAN and MOCK_NCCL_HANG name files: while the
+    first exists, the convolutions of cuda:1 give NaN, and once the second exists, a waiting collective never completes.
     """
     variables = {
         "MOCK_GPU_COUNT": str(count),

@@ -7,6 +7,7 @@ the results with the strides that they would have on a GPU. The CPU's kernel the
 from __future__ import annotations
 
 import ctypes
+import os
 import re
 import threading
 import warnings
@@ -177,7 +178,10 @@ def store_like_cudnn(computed: Tensor | None, x: Tensor, weight: Tensor) -> Tens
 def convolve(x: Tensor, weight: Tensor, bias: Tensor | None, *settings: Any) -> Tensor | None:
     if (x.device, x.dtype) != (weight.device, weight.dtype):
         raise RuntimeError(f"Input type ({x.type()}) and weight type ({weight.type()}) should be the same")
-    return store_like_cudnn(aten.convolution(widen(x), widen(weight), widen(bias), *settings), x, weight)
+    computed = aten.convolution(widen(x), widen(weight), widen(bias), *settings)
+    if x.device.index == 1 and os.path.exists(os.environ.get("MOCK_GPU_NAN", "")):
+        computed.fill_(torch.nan)
+    return store_like_cudnn(computed, x, weight)
 
 
 def convolve_backward(gradient: Tensor, x: Tensor, weight: Tensor, *settings: Any) -> tuple[Tensor | None, ...]:

@@ -4,6 +4,8 @@
  * which the calling conventions of Linux allow.
  */
 
+#include <stdbool.h>
+
 #define SUCCESS 0 /* in each of these libraries */
 
 /* Define a function that has nothing to do here. */
@@ -12,3 +14,6 @@
 
 /* Return the machine's number for the GPU that the calling thread uses, whatever CUDA_VISIBLE_DEVICES calls it. */
 int find_physical_gpu(void);
+
+/* Return whether this process has launched a collective that will never complete. */
+bool is_collective_stuck(void);

@@ -50,10 +50,19 @@ typedef struct {
   Slot *slots;
 } Communicator;
 
+static atomic_bool is_stuck;
+
+bool is_collective_stuck(void) { return is_stuck; }
+
+/* A real collective returns at once and hangs on the GPU, which is the only hang that torch's watchdog notices. */
 static void wait_for_all(Communicator *group) {
+  const char *hang_file = getenv("MOCK_NCCL_HANG");
   long reached = ++group->slots[group->rank].barriers;
   for (int rank = 0; rank < group->world; rank++) {
-    while (group->slots[rank].barriers < reached && !group->is_aborted) usleep(POLL_MICROSECONDS);
+    while (group->slots[rank].barriers < reached && !group->is_aborted && !is_stuck) {
+      if (hang_file && access(hang_file, F_OK) == 0) is_stuck = true;
+      usleep(POLL_MICROSECONDS);
+    }
   }
 }
 
@@ -87,12 +96,13 @@ int ncclCommInitRankConfig(Communicator **created, int world, UniqueId id, int r
 /* Show this rank's tensor to the others, and wait for theirs. */
 static int share_tensor(Communicator *group, Collective collective, const void *tensor, size_t bytes) {
   if (bytes > MOST_BYTES) return INVALID_ARGUMENT;
+  while (is_stuck) pause();
   Slot *own = &group->slots[group->rank];
   own->collective = collective;
   own->bytes = bytes;
   memcpy(own->tensor, tensor, bytes);
   wait_for_all(group);
-  for (int rank = 0; rank < group->world; rank++) {
+  for (int rank = 0; rank < group->world && !is_stuck; rank++) {
     if (group->slots[rank].collective != collective || group->slots[rank].bytes != bytes) return INVALID_USAGE;
   }
   return SUCCESS;
@@ -143,7 +153,7 @@ int ncclAllReduce(const void *tensor, void *total, size_t count, Type type, int 
 }
 
 int ncclCommAbort(Communicator *group) {
-  group->is_aborted = true;
+  if (group) group->is_aborted = true; /* like NCCL, accept a communicator that torch has already cleared */
   return SUCCESS;
 }
 

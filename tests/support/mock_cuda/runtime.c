@@ -339,7 +339,7 @@ ANSWERS(cudaEventCreateWithFlags, void *, &blocks) /* any address but NULL */
 ANSWERS(cudaEventElapsedTime, float, 1.0)          /* in milliseconds */
 SUCCEEDS(cudaEventRecord)
 SUCCEEDS(cudaEventRecordWithFlags)
-SUCCEEDS(cudaEventQuery)
+int cudaEventQuery(void) { return is_collective_stuck() ? cudaErrorNotReady : SUCCESS; }
 SUCCEEDS(cudaEventSynchronize)
 SUCCEEDS(cudaEventDestroy)
 
