@@ -75,7 +75,7 @@ class RunQueue:
         """Return whether each remaining run is held by a live job with the same plan, or waits for such a run."""
         if self._claims is None or self._taken or not self.left:
             return False
-        unblocked = [run.key for run in self.left.values() if not any(key in self.left for key in run.needs)]
+        unblocked = [run.key for run in self.left.values() if self.left.keys().isdisjoint(run.needs)]
         return all(key in self._busy_until for key in unblocked) and self._claims.are_held(unblocked)
 
     def take(self, run: PlannedRun) -> list[PlannedRun]:
