@@ -17,11 +17,10 @@ from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
-from harness.core.text import mask_secrets, pluralize, print_line, print_notice
+from harness.core.text import mask_secrets, pluralize, print_line
 from harness.planning.site import Site, read_site
 from harness.study.sync import open_mlflow, sync_home
 from harness.tracking.results import TrackingError
-from harness.tracking.run_index import read_all_indexes
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
@@ -50,8 +49,6 @@ def sync_all() -> int:
         sent = sync_home(site)
     except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow is reachable") from None
-    if site.runs.keys() and not read_all_indexes(site.home):  # earlier versions wrote no index
-        print_notice("these runs are not linked to experiments; `harness report NAME` syncs an experiment's runs")
     print_line(f"{pluralize(sent, 'row')} sent to {mask_secrets(site.tracking_uri)}")
     return 0
 

@@ -31,7 +31,6 @@ _ASSIGNMENT = re.compile(r"\+{0,2}([A-Za-z_][\w.-]*)=(.+)")  # Hydra's overrides
 _ASSIGNED_OPTIONS = ("seed", "seeds", "data", "method", "profile", "name", "evaluate", "devices", "num_workers")
 # commands and options that we do not have, and what to do instead
 _ADVICE = {
-    "rehearse": "it has been renamed; run `harness smoke-test` with the same arguments",
     "results": "`harness list experiments` lists your experiments, and `harness report NAME` prints their results",
     "resume": "to resume, repeat the command that started the runs",
     "--resume": "to resume, repeat the same command; to continue from other weights, use --weights FILE",

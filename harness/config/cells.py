@@ -246,8 +246,7 @@ def _repeat_row(
             keys[repr(combination)] = find_key(_apply_combination(experiment, row, combination))
         return keys[repr(combination)]
 
-    if not experiment.is_as_saved:  # 1.0 repeats 1, but version 0.4 accepted both, and its results must stay readable
-        combinations = [combinations[combinations.index(one)] for one in combinations]
+    combinations = [combinations[combinations.index(one)] for one in combinations]  # 1.0 repeats 1
     effective_values = _keep_effective_values(combinations, experiment.grid, find_key_of)
     cells: dict[str, DeclaredCell] = {}
     for trial, (combination, effective) in enumerate(zip(combinations, effective_values, strict=True), 1):
@@ -296,10 +295,9 @@ def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combinati
     has_fixed_values = count == 1 and not (experiment.grid or experiment.paired)
     if has_fixed_values or not combination:  # a stable id, so LaTeX that cites the best trial survives more trials
         return row.name
-    ends = Counter(experiment.name_in_ids(setting).rpartition(".")[2] for setting in experiment.varied)
-    values = {experiment.name_in_ids(setting): value for setting, value in combination.items()}
+    ends = Counter(setting.rpartition(".")[2] for setting in experiment.varied)
     parts = []
-    for setting, value in sorted(values.items()):
+    for setting, value in sorted(combination.items()):
         end = setting.rpartition(".")[2]
         label = end if ends[end] == 1 else setting
         parts.append(label + short_name(value))

@@ -103,7 +103,7 @@ def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> 
         row = _CustomRow(reference, title)
         if is_method_file(reference):
             row = _describe_method_row(row, fixed)
-        elif is_recipe(reference) and experiment.config_version > 1:
+        elif is_recipe(reference):
             row = _describe_recipe_row(row, fixed, experiment)
         method_rows.append(row)
     encoder_rows = []

@@ -172,7 +172,7 @@ def _list_starting_points(
 
 def _varies_evaluation_dataset(experiment: Experiment) -> bool:
     """Return whether the evaluation dataset varies with the grid, so that there is no single untrained baseline."""
-    is_fixed = experiment.evaluate_on or EVALUATION_PREFIX + DATASET in experiment.set or experiment.config_version == 1
+    is_fixed = experiment.evaluate_on or EVALUATION_PREFIX + DATASET in experiment.set
     return DATASET in experiment.varied and not is_fixed
 
 

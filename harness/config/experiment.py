@@ -40,7 +40,6 @@ from harness.core.paths import display_path
 from harness.core.text import escape_controls
 from harness.specs.bounds import NonNegativeInt
 from harness.specs.datasets import DatasetFacts, remember_datasets
-from harness.specs.old_names import update_name
 from harness.specs.pretraining_checks import ENCODER_NAMES
 
 NO_EVALUATION = "none"
@@ -128,16 +127,11 @@ class Experiment:
             A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
         custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
         custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
-        old_names: the settings that were given by their full names in version 0.4, such as `optimizer.trust`. Cell ids
-            and the default name keep these names, because baselines, labels and the user's paper refer to them.
-        config_version: 1 for the rules of version 0.4. Profiles then also scale the user's recipe and evaluation files,
-            evaluations keep their datasets and image sizes, and a recipe keeps its epochs in the paper's tables.
         imports: the encoders that the user's recipes name, once they have been imported.
         seed_count: the number of seeds that the current command requests; not saved.
         origins: the file and line, or the option, that each dotted key comes from.
         files: the paths of the user's files that declare the experiment.
         was_saved: whether the experiment was loaded by name from the saved experiments.
-        is_modified: whether the current command's options change the experiment's runs.
 
     """
 
@@ -175,14 +169,11 @@ class Experiment:
     custom_cells: dict[str, str] = field(default_factory=dict)
     custom_needs_method: bool = False
     custom_fixed: tuple[str, ...] = ()
-    old_names: tuple[str, ...] = ()
-    config_version: Literal[1, 2] = 2
     imports: Imports = field(default_factory=dict, compare=False, repr=False)
     seed_count: int | None = field(default=None, compare=False)
     origins: dict[str, str] = field(default_factory=dict, compare=False, repr=False)
     files: tuple[str, ...] = field(default=(), compare=False, repr=False)
     was_saved: bool = field(default=False, compare=False, repr=False)
-    is_modified: bool = field(default=False, compare=False, repr=False)
 
     @property
     def id(self) -> str:
@@ -193,10 +184,6 @@ class Experiment:
     def is_packaged(self) -> bool:
         """Return whether this is an unmodified built-in table, which need not be saved."""
         return self.name == f"table{self.table}"
-
-    @property
-    def is_as_saved(self) -> bool:
-        return self.was_saved and not self.is_modified
 
     @property
     def has_runs(self) -> bool:
@@ -245,10 +232,6 @@ class Experiment:
         """Return whether the rows reproduce published results, so that every deviation must be marked."""
         only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
         return bool(self.cells or self.published or only_evaluates) and not self.varied
-
-    def name_in_ids(self, setting: str) -> str:
-        """Return the full name of a setting, as spelled for cell ids and the experiment's default name."""
-        return next((name for name in self.old_names if update_name(name) == setting), setting)
 
     def as_sweep(self) -> Experiment:
         """Convert a search to a sweep over its trials. Return any other experiment unchanged."""
@@ -355,29 +338,9 @@ class Experiment:
         base = find_base(self) or Experiment()
         data: dict[str, Any] = {"extends": base.name} if base.name else {}
         data |= _list_changed_fields(replace(self, cells=base.cells), base)
-        if _depends_on_config_version(self):
-            data["config_version"] = self.config_version
         if further_cells := self.cells[len(base.cells) :]:
             data["cells"] = [_list_changed_fields(cell, CellEntry(id="")) for cell in further_cells]
         return dict(json.loads(json.dumps(data, default=asdict)))
-
-
-def _depends_on_config_version(experiment: Experiment) -> bool:
-    """Return whether version 0.4 could derive different runs from an experiment than this version does."""
-    scope = describe_scope([experiment])
-    if experiment.recipe_files or any(map(is_file_name, scope.evaluations)):
-        return True
-    if experiment.custom_cells and any(map(is_recipe, experiment.methods)):
-        return True
-    overridden = (*experiment.set, *experiment.varied)
-    return "data.dataset" in overridden or ("data.image_size" in overridden and scope.has_fixed_image_size)
-
-
-def keep_saved_meaning(experiment: Experiment) -> Experiment:
-    """Apply the rules of version 0.4 to a saved experiment without `config_version`, if they affect its runs."""
-    if "config_version" in experiment.origins or not _depends_on_config_version(experiment):
-        return experiment
-    return replace(experiment, config_version=1)
 
 
 def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
@@ -405,8 +368,6 @@ def _merge_values(key: str, old: Any, new: Any) -> Any:
         replacing = {short_name(row): row for row in new}
         rows = [replacing.get(short_name(row), row) for row in old]
         return tuple(dict.fromkeys((*rows, *new)))
-    if key == "old_names":
-        return tuple(sorted({*old, *new}))
     if key in ("cells", "legend", "notes"):
         added = [item for item in new if item not in old]
         return (*old, *added)
@@ -475,21 +436,19 @@ def _check_texts(experiment: Experiment) -> None:
             raise experiment.error(key, "must be one line without control characters")
 
 
-def check_experiment_name(experiment: Experiment, saved_name: str = "") -> None:
+def check_experiment_name(experiment: Experiment) -> None:
     """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
     name = experiment.name
     if not _NAME.fullmatch(name) or is_file_name(name):
         raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
-    if _is_reserved(name, saved_name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
+    if _is_reserved(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
         raise experiment.error(
             "name", f"'{name}' is the name of a table, figure, method or recipe; choose another name"
         )
 
 
-def _is_reserved(name: str, saved_name: str = "") -> bool:
-    if name in list_methods():  # but an earlier version may have saved an experiment under this name
-        return name != saved_name and not shared_path_exists(experiments_folder() / name)
-    if name.isdigit() or name.partition("-")[0] in table_ids():
+def _is_reserved(name: str) -> bool:
+    if name in list_methods() or name.isdigit() or name.partition("-")[0] in table_ids():
         return True
     return name.startswith(("table", "figure")) or name in ("results", "findings", *experiment_file_names("recipes"))
 
@@ -532,22 +491,8 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
     return Scope(recipes, evaluations, overrides)
 
 
-def with_full_names(experiment: Experiment) -> Experiment:
-    """Return an experiment with the full and current names of its settings."""
-    resolver = NameResolver(describe_scope([experiment]), experiment.origins)
-    data = resolver.resolve_experiment(asdict(replace(experiment, origins={})))
-    return replace(from_dict(Experiment, data), origins=resolver.origins)
-
-
-def read_experiment(path: Path, extending: Collection[Path] = (), saved_name: str = "") -> Experiment:
-    """Read the file of an experiment.
-
-    Args:
-        path: the YAML file.
-        extending: the chain of files that extend this file, used to detect cycles.
-        saved_name: the name under which the experiment was saved elsewhere, if it comes from a results file or MLflow.
-
-    """
+def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
+    """Read the file of an experiment. `extending` is the chain of files that extend it, used to detect cycles."""
     document = read_experiment_file("tables", str(path))
     data = dict(document.data)
     parent = data.pop("extends", None)
@@ -572,9 +517,9 @@ def read_experiment(path: Path, extending: Collection[Path] = (), saved_name: st
     default_name = f"my-{stem}" if _is_reserved(stem) else stem
     experiment = base.extend({"name": default_name, **data}, resolver.origins)
     check_experiment(experiment)
-    check_experiment_name(experiment, saved_name)
+    check_experiment_name(experiment)
     if is_saved:
-        return keep_saved_meaning(experiment)
+        return experiment
     return replace(experiment, files=(*base.files, str(document.path)))
 
 
@@ -601,7 +546,7 @@ def read_table(table: str, where: str | None = None) -> Experiment:
     check_experiment(experiment)
     if experiment.table != table:
         raise document.error("table", f"must be {table} in this file, not '{experiment.table}'")
-    return with_full_names(experiment)
+    return experiment
 
 
 def _list_origins(document: YamlDocument) -> dict[str, str]:
@@ -633,7 +578,10 @@ def read_saved(name: str) -> Experiment | None:
     if not (_NAME.fullmatch(name) and shared_path_exists(folder) and shared_path_exists(folder / EXPERIMENT_FILE)):
         return None
     remember_datasets(read_saved_datasets(name))
-    return replace(read_experiment(folder / EXPERIMENT_FILE), name=name, was_saved=True)
+    try:
+        return replace(read_experiment(folder / EXPERIMENT_FILE), name=name, was_saved=True)
+    except ConfigError as error:
+        raise ConfigError(str(error), "correct the saved file, or repeat the command that created it") from None
 
 
 def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:

@@ -6,7 +6,7 @@ its canonical spec drops the value. The package docstring lists the other reason
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -54,15 +54,13 @@ def refuse_inactive_settings(cells: Sequence[DeclaredCell], reader: LayerReader,
         raise ConfigError(f"{where}: {name}: has no effect on any run", NO_EFFECT_REMEDY)
 
 
-def refuse_ineffective_grids(
-    experiment: Experiment, cells: Sequence[DeclaredCell], allowed: Container[str] = ()
-) -> None:
-    """Raise ConfigError if all values of a varied setting give the same runs, unless the setting is `allowed`."""
+def refuse_ineffective_grids(experiment: Experiment, cells: Sequence[DeclaredCell]) -> None:
+    """Raise ConfigError if all values of a varied setting give the same runs."""
     if not any(cell.varied for cell in cells):
         return
     effective = set().union(*(cell.combination for cell in cells))
     for setting in experiment.varied:
-        if setting not in effective and setting not in allowed:
+        if setting not in effective:
             problem = f"all its values give the same runs; {NO_EFFECT_REMEDY}"
             raise experiment.error(experiment.find_place(setting), problem)
 

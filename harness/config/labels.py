@@ -120,7 +120,7 @@ def _label_varied_values(
     values = {}
     for name in experiment.varied:
         value = None if name in cell.unapplied else used.get(name)
-        # prefer the override: specs omit views file names, neutral values and τ = 0, and turn 1 into 1.0
+        # prefer the override: specs omit views file names, defaults and τ = 0, and turn 1 into 1.0
         if name in overrides and (value is None or value == overrides[name]):
             value = overrides[name]
         values[name] = value_to_label(value)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import fields, is_dataclass
+from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
 from typing import Any, TypeVar, get_args, get_type_hints
 
@@ -154,8 +154,10 @@ def list_defaults(cls: type) -> dict[str, Any]:
         hint = hints[field.name]
         if is_dataclass(hint) and isinstance(hint, type):
             defaults |= {f"{field.name}.{key}": value for key, value in list_defaults(hint).items()}
-        elif "neutral" in field.metadata:
-            defaults[field.name] = field.metadata["neutral"]
+        elif field.default is not MISSING:
+            defaults[field.name] = field.default
+        elif field.default_factory is not MISSING:
+            defaults[field.name] = field.default_factory()
         elif type(None) in get_args(hint):
             defaults[field.name] = None
     return defaults

@@ -152,7 +152,6 @@ class LayerReader:
     """Finds the layers of the cells of an experiment; each recipe and evaluation is read once."""
 
     def __init__(self, experiment: Experiment) -> None:
-        self._has_old_rules = experiment.config_version == 1
         self._imports = experiment.imports
         self._evaluations = [name for name in experiment.evaluations if name != NO_EVALUATION]
         self._files: dict[tuple[FileKind, str, str], Layers] = {}
@@ -186,7 +185,7 @@ class LayerReader:
         overrides = _select(cell.overrides, of_evaluation=True)
         overrides = {key: one for key, one in overrides.items() if not self._is_only_of_others(key, layers, cell)}
         layers = replace(layers, cell=_select(cell.changes, of_evaluation=True), overrides=overrides)
-        return layers if self._has_old_rules else self._follow_pretraining(layers, cell)
+        return self._follow_pretraining(layers, cell)
 
     def _is_only_of_others(self, key: str, own: Layers, cell: DeclaredCell) -> bool:
         """Return whether a cell's evaluation lacks a setting that another evaluation of the experiment has."""
@@ -233,7 +232,7 @@ class LayerReader:
         if method:
             scope = Scope({}, {}, methods=[method])
         values |= {reference: self._read_layer(documents[reference], scope, prefix) for reference in extending}
-        literal = [reference for reference in documents if is_file_name(reference) and not self._has_old_rules]
+        literal = [reference for reference in documents if is_file_name(reference)]
         return Layers(
             kind=kind,
             name=root_name,

@@ -159,8 +159,8 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     if changes.keys() - DISPLAY_KEYS or not target.name:
         check_experiment(experiment)
         name = target.name if target.was_saved else _name_experiment(target, experiment)
-        experiment = replace(experiment, name=changes.get("name") or name, is_modified=True)
-        check_experiment_name(experiment, target.name if target.was_saved else "")
+        experiment = replace(experiment, name=changes.get("name") or name)
+        check_experiment_name(experiment)
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
 
 
@@ -204,10 +204,10 @@ def _name_experiment(target: Experiment, changed: Experiment) -> str:
     for setting, value in changed.set.items():
         if (setting, value) not in target.set.items():
             separator = "_" if isinstance(value, str) else ""
-            parts.append(_name_setting(changed, setting) + separator + short_name(value))
+            parts.append(_name_setting(setting) + separator + short_name(value))
     for setting in changed.varied:
         if setting not in target.varied:
-            parts.append(_name_setting(changed, setting))
+            parts.append(_name_setting(setting))
     if changed.search and not target.search:
         parts.append("search")
     if len(parts) == 1 and (target.is_packaged or not target.name):  # the plain name is reserved
@@ -215,8 +215,8 @@ def _name_experiment(target: Experiment, changed: Experiment) -> str:
     return "-".join(parts)[:MAX_NAME_LENGTH]
 
 
-def _name_setting(experiment: Experiment, setting: str) -> str:
-    return short_name(experiment.name_in_ids(setting).rpartition(".")[2])
+def _name_setting(setting: str) -> str:
+    return short_name(setting.rpartition(".")[2])
 
 
 def _name_rows(target: Experiment, changed: Experiment) -> list[str]:

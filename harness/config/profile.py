@@ -19,7 +19,7 @@ from harness.config.names import experiment_file_names, is_file_name, read_exper
 from harness.config.setting_names import EVALUATION_PREFIX, Scope, resolve_name, split_views
 from harness.config.yaml_document import YamlDocument, document_to_dataclass
 from harness.core.errors import ConfigError
-from harness.core.from_dict import FIRST_NAME, unknown_name_message
+from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
 from harness.specs.datasets import SYNTHETIC_SUFFIX, is_public, list_public_datasets
 from harness.specs.kinds import find_kinds
@@ -118,7 +118,7 @@ class ProfileFile:
     machine: str
     extends: str | None = None
     datasets: dict[str, str] = field(default_factory=dict)
-    synthetic_datasets: bool = field(default=False, metadata={FIRST_NAME: "stand_ins"})
+    synthetic_datasets: bool = False
     image_size: int | None = None
     precision: str | None = None
     own: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)

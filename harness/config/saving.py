@@ -28,20 +28,19 @@ from harness.config.experiment import (
 from harness.config.names import EXPERIMENT_FILE, locate_files, map_files, profile_names, read_user_file
 from harness.config.setting_files import map_encoders
 from harness.config.site_settings import experiments_folder
-from harness.core.custom_code import is_saved_copy, read_code
+from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, shared_path_exists, write_user_file
 from harness.core.from_dict import from_dict
 from harness.core.lease import hold_lease
 from harness.core.paths import display_path
 from harness.core.text import join_words, print_notice
-from harness.specs.code_file import hash_source
 from harness.specs.datasets import dataset_facts
 
 REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do not depend on the profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
 SAVED_FILE = "saved.json"  # in the same folder; maps the hash of the definition to the time when it was saved
-_WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", "old_names", *DISPLAY_KEYS}  # they change no run
+_WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", *DISPLAY_KEYS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
 
@@ -95,7 +94,7 @@ class FileCopies:
         return map_files(data, copy)
 
     def add(self, name: str, content: bytes) -> str:
-        digest = hash_source(content) if name.endswith(".py") else hashlib.sha256(content).hexdigest()
+        digest = hash_code(content) if name.endswith(".py") else hashlib.sha256(content).hexdigest()
         path = f"files/{digest[:16]}/{name}"
         self.contents[path] = content
         return path
@@ -136,7 +135,7 @@ def list_changes(experiment: Experiment) -> list[str] | None:
 def read_saving_time(name: str) -> float | None:
     """Return the Unix time at which an experiment's current definition was saved.
 
-    Return None if there is no definition, or if it was edited by hand or saved by version 0.4.
+    Return None if there is no definition, or if it was edited by hand.
     """
     folder = experiments_folder() / name
     try:
@@ -270,7 +269,7 @@ def warn_of_changed_files(experiment: Experiment) -> None:
 
 def _hash_file(path: Path) -> str:
     if path.suffix == ".py":
-        return hash_source(read_code(path, display_path(path)))
+        return hash_code(read_code(path, display_path(path)))
     return hashlib.sha256(read_file(path)).hexdigest()
 
 

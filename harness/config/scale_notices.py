@@ -15,10 +15,6 @@ from harness.config.views import read_views
 from harness.core.text import escape_controls, join_words, pluralize
 
 _LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
-_OLD_RULES = (
-    "This experiment keeps the rules of version 0.4 (`config_version: 1`), in which the profile also scales your "
-    "recipe and evaluation files. For the current rules, repeat the command that created it (docs/profiles.md)."
-)
 
 
 def list_scale_notices(expansion: ExpandedTable) -> list[str]:
@@ -29,8 +25,6 @@ def list_scale_notices(expansion: ExpandedTable) -> list[str]:
         *_describe_dropped_crops(expansion),
         *describe_unequal_lengths(expansion),
     ]
-    if expansion.experiment.config_version == 1:
-        notices.append(_OLD_RULES)
     return [escape_controls(notice) for notice in dict.fromkeys(notices)]
 
 

@@ -1,6 +1,6 @@
 """Turn the names that users give to settings, such as `lr` or `epochs`, into full names such as `optimizer.base_lr`.
 
-A setting can be named by any suffix of its dotted path, by a synonym, or by the name that it had in an earlier version.
+A setting can be named by any suffix of its dotted path, or by a synonym.
 `resolve_name` resolves all of these where they are read, so other code sees only full names.
 """
 
@@ -25,7 +25,6 @@ from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.method_file import MethodFile, read_method
-from harness.specs.old_names import RENAMED, update_keys, update_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings
 from harness.specs.views import ViewSpec
@@ -106,11 +105,6 @@ class Scope:
                 names += _list_evaluation_names(kind)
         return list(dict.fromkeys(names))
 
-    @property
-    def has_fixed_image_size(self) -> bool:
-        """Return whether any evaluation has a fixed image size, as the transfer evaluations do."""
-        return any(isinstance(values.get("data.image_size"), int) for values in self._evaluations)
-
     @cached_property
     def _evaluations(self) -> list[dict[str, Any]]:
         return [_read_values("evaluations", name, where) for name, where in self.evaluations.items()]
@@ -186,11 +180,10 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
     if word == "recipe_version":  # not a setting, but a cell can increase it to get new run keys
         return word
     if word.startswith(f"{VIEWS}.further."):  # the names of these groups differ between files
-        return update_name(word)
+        return word
     is_evaluation = word.startswith(EVALUATION_PREFIX)
-    for name in (word, update_name(word)):
-        if name in (scope.evaluation_names if is_evaluation else list_pretraining_names()):
-            return name
+    if word in (scope.evaluation_names if is_evaluation else list_pretraining_names()):
+        return word
     if is_evaluation:
         found = find_settings(word.removeprefix(EVALUATION_PREFIX), scope.evaluation_names)
     else:
@@ -205,7 +198,7 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
     if found:
         return found[0]
     if is_evaluation or word.partition(".")[0] in _SECTIONS:
-        return update_name(word)
+        return word
     hint = suggest_settings(word, [*scope.pretraining_names, *scope.evaluation_names])
     raise ConfigError(f"{where}: {word}: unknown setting", hint)
 
@@ -241,7 +234,7 @@ def find_settings(word: str, names: Iterable[str]) -> list[str]:
 
 
 def _list_synonyms(word: str) -> list[str]:
-    synonyms = [renamed[word] for renamed in RENAMED.values() if word in renamed]
+    synonyms: list[str] = []
     for words, endings in SYNONYMS.items():
         if word in words:
             synonyms += endings
@@ -292,21 +285,15 @@ class NameResolver:
             by_row = resolved["row_combinations"] = {}
             for row, combinations in data["row_combinations"].items():
                 by_row[row] = [self.resolve_settings(one, "row_combinations.") for one in combinations]
-        # `cells` have explicit ids, and a setting that is already swept keeps its existing spelling in ids.
-        added = {word: name for word, name in self._full_names.items() if name not in varied}
-        if old_names := [word for word, name in added.items() if word != name and update_name(word) == name]:
-            resolved["old_names"] = [*data.get("old_names", ()), *old_names]
         if "cells" in data:
             resolved["cells"] = [self._resolve_cell(cell, f"cells[{n}].") for n, cell in enumerate(data["cells"])]
-        if "custom_fixed" in data:
-            resolved["custom_fixed"] = [update_name(word) for word in data["custom_fixed"]]
         if "labels" in data:
             resolved["labels"] = {self._resolve_label(word, varied): text for word, text in data["labels"].items()}
         return resolved
 
     def _resolve_label(self, word: str, varied: Collection[str]) -> str:
         found = find_settings(word, varied)
-        return self._full_names.get(word, found[0] if len(found) == 1 else update_name(word))
+        return self._full_names.get(word, found[0] if len(found) == 1 else word)
 
     def resolve_settings(self, values: Mapping[str, Any], place: str = "", prefix: str = "") -> dict[str, Any]:
         """Return values by the full names of their settings.
@@ -324,7 +311,7 @@ class NameResolver:
             name = word if is_section else resolve_name(f"{prefix}{word}", self._scope, where).removeprefix(prefix)
             if name in resolved:
                 raise ConfigError(f"{where}: {word}: sets {name} a second time", "name each setting once")
-            resolved[name] = update_keys(_read_value(name, value), f"{prefix}{name}.")
+            resolved[name] = _read_value(name, value)
             self.origins[place + name] = where
             self._full_names[word] = name
         return resolved

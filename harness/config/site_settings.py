@@ -67,8 +67,6 @@ class SiteSetting:
 
 def read_site_settings() -> dict[str, SiteSetting]:
     """Return the configured site settings by name. Environment variables override the HARNESS_SITE file."""
-    if os.environ.get("HARNESS_WORKERS"):
-        raise ConfigError("HARNESS_WORKERS has been renamed", "set HARNESS_DEVICES, the number of GPUs per run")
     values = _read_site_file()
     for key, variable in SITE_VARIABLES.items():
         if text := os.environ.get(variable):  # `make` passes an empty string for unset variables
@@ -89,8 +87,6 @@ def _read_site_file() -> dict[str, SiteSetting]:
         remedy = "give the path of your own file, such as a copy of an example in cluster/sites"
         raise ConfigError(f"HARNESS_SITE={named}: there is no such file", remedy)
     document = read_yaml(path.resolve())
-    if "workers" in document.data:
-        raise document.error("workers", "has been renamed; write `devices`")
     values = vars(document_to_dataclass(SiteFile, document))
     return {key: _check_setting(document, key, value) for key, value in values.items() if value is not None}
 

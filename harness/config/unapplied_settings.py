@@ -119,9 +119,6 @@ def _remove(cell: DeclaredCell, errors: dict[str, str]) -> DeclaredCell:
 
 def refuse_unapplied_settings(experiment: Experiment, cells: Sequence[DeclaredCell]) -> None:
     """Raise ConfigError for a setting that no cell can apply, and for a grid whose values all give the same runs."""
-    if experiment.is_as_saved:  # version 0.4 accepted settings that a class ignores, and its results must stay readable
-        refuse_ineffective_grids(experiment, cells, allowed={name for cell in cells for name in cell.unapplied})
-        return
     trained = [cell for cell in cells if not (cell.imported or cell.untrained)]
     applied: set[str] = set()
     for cell in trained:

@@ -20,7 +20,6 @@ from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 T = TypeVar("T")
-FIRST_NAME = "first_name"  # in the metadata of a renamed field; data may use either name
 _Convert = Callable[[object, str], Any]  # converts a value; the text is the dotted path of the value
 _COMPARISONS = {"at_least": operator.ge, "above": operator.gt, "at_most": operator.le, "below": operator.lt}
 
@@ -122,22 +121,11 @@ def _field_converters(cls: type, bounded: bool) -> dict[str, tuple[_Convert, boo
     return converters
 
 
-@functools.cache
-def renamed_fields(cls: type) -> dict[str, str]:
-    """Return the current name of each renamed field of a dataclass, by its first name."""
-    return {field.metadata[FIRST_NAME]: field.name for field in fields(cls) if FIRST_NAME in field.metadata}
-
-
 def _convert_dataclass(cls: Any, bounded: bool, data: object, key: str) -> Any:
     if not isinstance(data, Mapping):
         raise StructureError(key, f"must be a mapping, not {_describe_value(data)}")
     declared = _field_converters(cls, bounded)
     prefix = f"{key}." if key else ""
-    for old, new in renamed_fields(cls).items():
-        if old in data and new in data:
-            raise StructureError(f"{prefix}{old}", f"is the old name of {new}, which is also given; remove one")
-        if old in data:
-            data = {new if name == old else name: value for name, value in data.items()}
     for name in data:
         if name not in declared:
             raise UnknownKeyError(f"{prefix}{name}", unknown_name_message(name, declared))

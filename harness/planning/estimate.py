@@ -13,7 +13,6 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable, describe
 from harness.config.names import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.config.scale_notices import list_scale_notices
-from harness.core.from_dict import StructureError
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
 from harness.planning.cost import (
     DEFAULT_CORES_A_GPU,
@@ -31,7 +30,6 @@ from harness.planning.simulation import Schedule, kept_disk_bytes, simulate_sche
 from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
-from harness.specs.kinds import parse_spec
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.tracking.code_version import name_files
 from harness.tracking.records import FINISHED_STATES, Record, RunsFolder
@@ -332,11 +330,7 @@ def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolde
 
 
 def _compare_settings(earlier: Record, spec: Spec) -> list[str]:
-    try:
-        recorded = to_json_value(parse_spec(earlier.spec))  # this gives renamed settings their current names
-    except StructureError:  # the record comes from another version of the code, with different settings
-        recorded = earlier.spec
-    then = dict(flatten_settings(recorded))
+    then = dict(flatten_settings(earlier.spec))
     now = dict(flatten_settings(to_json_value(spec)))
     names = [name for name in then | now if then.get(name) != now.get(name) and name not in ("subject", "candidates")]
     return [shorten_hashes(f"{name} was {then.get(name, 'unset')}, now {now.get(name, 'unset')}") for name in names]

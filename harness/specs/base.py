@@ -7,11 +7,9 @@ needs, what it costs, and how a smoke test shortens it. Specs are run by harness
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import MISSING, Field, dataclass, field, replace
-from operator import attrgetter
+from dataclasses import Field, dataclass, replace
 from typing import Any, ClassVar, Literal, NamedTuple, Self, TypeVar
 
-from harness.core.from_dict import FIRST_NAME, renamed_fields
 from harness.specs.bounds import Interval, PositiveInt, PositiveShare, Share
 from harness.specs.costs import (
     ACTIVATION_FRACTIONS,
@@ -43,33 +41,6 @@ Float32Precision = Literal["float32", "tf32"]
 Crop = Literal["224/256", "largest"]
 ENCODER_FILE = "encoder.safetensors"  # holds the weights of a pretrained or imported encoder, in the folder of its run
 FLOAT16_REMEDY = "add PRECISION=float16 to `make`, or set HARNESS_PRECISION=float16"
-
-
-def neutral(value: Any) -> Any:
-    """Declare a setting that was added after runs had been recorded; `value` is its default.
-
-    Run keys ignore settings that have this default value, so the keys of older runs stay valid.
-    """
-    return field(default=value, metadata={"neutral": value})
-
-
-def renamed(first_name: str, default: Any = MISSING) -> Any:
-    """Declare a setting that was renamed after runs had been recorded. `default` works as in `neutral`.
-
-    Run keys hash the original name, so they stay valid. Records and files may use either name.
-    """
-    metadata = {FIRST_NAME: first_name}
-    if default is not MISSING:
-        metadata["neutral"] = default
-    return field(default=default, metadata=metadata)
-
-
-def keep_first_names(cls: type[S]) -> type[S]:
-    """Keep the renamed fields of a dataclass readable under their original names, for older custom methods."""
-    declared: type = cls  # mypy does not know that a type[S] is hashable
-    for first_name, name in renamed_fields(declared).items():
-        setattr(cls, first_name, property(attrgetter(name)))
-    return cls
 
 
 class SharedFeatures(NamedTuple):
@@ -421,7 +392,7 @@ class EvaluationData:
     version: int
     split_id: str
     store: str
-    is_toy: bool = renamed("stand_in")
+    is_toy: bool
 
     @property
     def trains_on_validation(self) -> bool:
@@ -453,8 +424,8 @@ class SquareImageData(EvaluationData):
     """
 
     image_size: PositiveInt
-    augmentation_style: AugmentationStyle = neutral("deepmind")
-    interpolation: Interpolation = neutral("bicubic")
+    augmentation_style: AugmentationStyle = "deepmind"
+    interpolation: Interpolation = "bicubic"
 
     @property
     def style(self) -> ViewStyle:
@@ -473,8 +444,8 @@ class RandomCropData(SquareImageData):
 
     """
 
-    crop_scale: Interval[PositiveShare] = renamed("crop_area")
-    flip_prob: Share = renamed("flip")
+    crop_scale: Interval[PositiveShare]
+    flip_prob: Share
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,6 @@ from harness.specs.base import (
     EvaluationSpec,
     RandomCropData,
     Spec,
-    neutral,
     replace_settings,
 )
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
@@ -70,7 +69,7 @@ class ChoiceSpec(EvaluationSpec):
     subject: str
     data: RandomCropData | DenseData
     candidates: tuple[str, ...]
-    retrain: Literal["train+valid"] | None = neutral(None)
+    retrain: Literal["train+valid"] | None = None
 
     is_compiled: ClassVar[bool] = False  # with `retrain`, `training_spec` is compiled
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import json
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,16 +13,12 @@ from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict
-from harness.specs.old_names import find_first_name
 
 T = TypeVar("T")
 
 # the code of the files that this process has read (see core/custom_code.py), by SHA-256
 CODE_SOURCES: dict[str, bytes] = {}
 CODE_PATHS: dict[str, Path] = {}  # the path from which each file was last read
-
-# a dotted name in quotes, as in a recipe, or after `spec.`
-_DOTTED_NAME = re.compile(rb"""(?<=["'])\w+\.[\w.]+(?=["'])|(?<=\bspec\.)[\w.]+""")
 
 
 class CodeFileError(ValueError):
@@ -54,14 +49,9 @@ def find_description(cls: type[T], path: Path, suffix: str) -> T | None:
     return None
 
 
-def hash_source(code: bytes) -> str:
-    """Return the hash of a user's code. Like a run key, it is equal for the old and the new names of settings."""
-    return hash_code(_DOTTED_NAME.sub(lambda name: find_first_name(name[0].decode()).encode(), code))
-
-
 def register_code(source: bytes, path: Path) -> str:
     """Keep a file's source until it is copied into the run folders, and return its hash."""
-    sha256 = hash_source(source)
+    sha256 = hash_code(source)
     CODE_SOURCES[sha256] = source
     CODE_PATHS[sha256] = path
     return sha256
@@ -73,9 +63,9 @@ def read_code_copy(path: Path, sha256: str) -> bytes:
         source = read_file(path)
     except OSError as error:
         raise ConfigError(f"{path}, which this run needs, cannot be read: {error}") from None
-    if hash_source(source) != sha256:  # only a run's copy already includes the imported modules
+    if hash_code(source) != sha256:  # only a run's copy already includes the imported modules
         source = read_code(path, str(path))
-    if hash_source(source) != sha256:
+    if hash_code(source) != sha256:
         raise ConfigError(f"{path} is not the file with which this run was planned; edit your own file instead")
     CODE_SOURCES[sha256] = source
     return source

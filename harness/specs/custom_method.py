@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from harness.specs.base import neutral
 from harness.specs.bounds import Finite
 
 Loss = TypeVar("Loss", bound=Callable[..., object])
@@ -72,8 +71,8 @@ class MethodSource:
     interface: Literal[1]
     name: str
     sha256: str
-    bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
-    loss_range: Range = neutral((None, None))
-    is_class: bool = neutral(False)
-    symmetric: bool = neutral(True)
-    extra_values: int = neutral(0)
+    bounds: dict[str, Range] = field(default_factory=dict, hash=False)
+    loss_range: Range = (None, None)
+    is_class: bool = False
+    symmetric: bool = True
+    extra_values: int = 0

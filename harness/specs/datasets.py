@@ -20,7 +20,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -28,13 +28,11 @@ from typing import Any, Literal, Protocol
 
 from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, read_file
-from harness.core.from_dict import FIRST_NAME
 
 IMAGENET_MEAN = (0.485, 0.456, 0.406)
 IMAGENET_STD = (0.229, 0.224, 0.225)
 
 SYNTHETIC_SUFFIX = "-synthetic"
-_OLD_SYNTHETIC_SUFFIX = "-stand-in"  # records and saved experiments from version 0.4 contain it
 SYNTHETIC_CLASSES = 5
 SYNTHETIC_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
@@ -76,7 +74,7 @@ class DatasetFacts:
     test_images: int
     split_id: str
     store: str = "original"
-    is_toy: bool = field(default=False, metadata={FIRST_NAME: "stand_in"})
+    is_toy: bool = False
     record: RecordType = "class"
     metric: MainMetric = "top1"
     mean: tuple[float, float, float] = IMAGENET_MEAN
@@ -182,7 +180,7 @@ def list_datasets(folder: Path | None = None) -> list[str]:
     """Return the names of all versions of the public datasets, and of the custom ones."""
     names = {*_local, *(find_prepared_datasets(folder) if folder else ())}
     for name in list_public_datasets():
-        names.update(version for version in _list_versions(name) if not version.endswith(_OLD_SYNTHETIC_SUFFIX))
+        names.update(_list_versions(name))
     return sorted(names)
 
 
@@ -238,7 +236,7 @@ def list_public_datasets() -> list[str]:
 
 def original_name(name: str) -> str:
     """Strip the suffix of a synthetic or resized version from a dataset name."""
-    return re.sub(rf"({SYNTHETIC_SUFFIX}|{_OLD_SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
+    return re.sub(rf"({SYNTHETIC_SUFFIX}|-\d+px)$", "", name)
 
 
 def find_reader(name: str) -> DatasetReader:
@@ -254,7 +252,7 @@ def is_public(name: str) -> bool:
 
 def is_synthetic(name: str) -> bool:
     """Return whether a name refers to the synthetic version of a public dataset."""
-    return is_public(name) and name.endswith((SYNTHETIC_SUFFIX, _OLD_SYNTHETIC_SUFFIX))
+    return is_public(name) and name.endswith(SYNTHETIC_SUFFIX)
 
 
 def original_facts(name: str) -> DatasetFacts:
@@ -268,8 +266,7 @@ def _list_versions(name: str) -> dict[str, DatasetFacts]:
     real = find_reader(name).FACTS
     versions = {name: real}
     if not real.is_toy:
-        for suffix in (SYNTHETIC_SUFFIX, _OLD_SYNTHETIC_SUFFIX):
-            versions[name + suffix] = _synthetic_facts(real)
+        versions[name + SYNTHETIC_SUFFIX] = _synthetic_facts(real)
     if real.store == "original" and real.record in ("class", "labels"):
         for side in LONGEST_SIDES_PX:
             versions[f"{name}-{side}px"] = replace(real, store=f"longest-side-{side}")

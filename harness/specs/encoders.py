@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass, field, replace
 from typing import Literal, Self
 
-from harness.specs.base import Channels, EncoderSpec, Init, NormType, Spec, neutral
+from harness.specs.base import Channels, EncoderSpec, Init, NormType, Spec
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.run_key import run_key
 from harness.specs.style import AugmentationStyle, Interpolation, ViewStyle
@@ -49,18 +49,18 @@ class ImportedEncoderSpec(EncoderSpec):
     width: int
     padding: Literal["torch", "same", "same_pool", "wide_stem"]
     tensors_sha256: str
-    inputs: Literal["normalised", "unit"] = neutral("normalised")
-    library: Library = neutral("harness")
-    definition_sha256: str = neutral("")
-    mean: tuple[float, ...] | None = neutral(None)
-    std: tuple[float, ...] | None = neutral(None)
-    features: int = neutral(0)
-    norm: NormType = neutral("batch")
-    fingerprint: tuple[float, ...] = neutral(())
-    augmentation_style: AugmentationStyle = neutral("deepmind")
-    interpolation: Interpolation = neutral("bicubic")
-    run: str = neutral("")
-    epoch: int = neutral(0)
+    inputs: Literal["normalised", "unit"] = "normalised"
+    library: Library = "harness"
+    definition_sha256: str = ""
+    mean: tuple[float, ...] | None = None
+    std: tuple[float, ...] | None = None
+    features: int = 0
+    norm: NormType = "batch"
+    fingerprint: tuple[float, ...] = ()
+    augmentation_style: AugmentationStyle = "deepmind"
+    interpolation: Interpolation = "bicubic"
+    run: str = ""
+    epoch: int = 0
 
     @property
     def is_imported(self) -> bool:
@@ -123,9 +123,9 @@ class Backbone:
     timm_name: str = ""
     image_size: int = 0
     arguments: Arguments = field(default_factory=dict, hash=False)
-    init: Init = neutral("deepmind")
-    mean: Channels | None = neutral(None)
-    std: Channels | None = neutral(None)
+    init: Init = "deepmind"
+    mean: Channels | None = None
+    std: Channels | None = None
 
     @property
     def cost_name(self) -> str:
@@ -204,10 +204,10 @@ class UntrainedEncoderSpec(TrainableEncoderSpec):
     width: int
     norm: NormType
     seed: int
-    backbone: Backbone | None = neutral(None)
-    mean: Channels | None = neutral(None)
-    std: Channels | None = neutral(None)
-    init: Init = neutral("deepmind")
+    backbone: Backbone | None = None
+    mean: Channels | None = None
+    std: Channels | None = None
+    init: Init = "deepmind"
 
     def canonical(self) -> Self:
         """Reset `init` if there is a backbone, because the backbone defines the initialisation."""

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 GRID_EDGE_FLAG = "grid_edge"  # set if an evaluation's best hyperparameter is the smallest or largest value tried
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
 REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
-PROJECTION_UNIFORMITY = "pretrain.uniform"  # the only uniformity that runs of version 0.4 have
 SUPERVISED_SCORES = ("pretrain.top1", "pretrain.top5")  # the test accuracies of a supervised run
 # These classifiers have seen the validation labels, so they have no validation score and cannot select models.
 CLASSIFIER_SCORES = (ONLINE_TOP1, *SUPERVISED_SCORES)
@@ -107,7 +106,7 @@ NAMED_METRICS = (
     Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
     Metric("pretrain.align", "Align", "1", 3, higher_is_better=False, number_format=".2e"),
     Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False, number_format="z.2f"),
-    Metric(PROJECTION_UNIFORMITY, "Uniform (projections)", "1", 3, higher_is_better=False),
+    Metric("pretrain.uniform", "Uniform (projections)", "1", 3, higher_is_better=False),
     Metric("views.t", "T", "share", 1),
     Metric("views.t_prime", "T'", "share", 1),
     Metric("split.classes", "Classes", "count", 0),

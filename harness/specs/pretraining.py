@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.base import Channels, Init, NormType, Precision, RunSpec, Spec, keep_first_names, neutral, renamed
+from harness.specs.base import Channels, Init, NormType, Precision, RunSpec, Spec
 from harness.specs.bounds import (
     Finite,
     NonNegative,
@@ -80,11 +80,11 @@ class PretrainData:
     version: int
     split_id: str
     store: str
-    is_toy: bool = renamed("stand_in")
-    augmentation_style: AugmentationStyle = neutral("deepmind")
-    interpolation: Interpolation = neutral("bicubic")
-    mean: tuple[Share, Share, Share] | None = neutral(None)
-    std: tuple[Positive, Positive, Positive] | None = neutral(None)
+    is_toy: bool
+    augmentation_style: AugmentationStyle = "deepmind"
+    interpolation: Interpolation = "bicubic"
+    mean: tuple[Share, Share, Share] | None = None
+    std: tuple[Positive, Positive, Positive] | None = None
 
     @property
     def style(self) -> ViewStyle:
@@ -144,19 +144,19 @@ class ModelSpec:
     norm: NormType
     projector: tuple[PositiveInt, ...]
     predictor: tuple[PositiveInt, ...] | None
-    output_norm: bool = neutral(False)
-    projector_norm: bool = neutral(True)
-    predictor_norm: bool = neutral(True)
-    head_bias: bool = neutral(False)
-    predictor_start: Literal["random", "identity"] = neutral("random")
-    init: Init = neutral("deepmind")
-    initial_scale: Positive = neutral(1.0)
-    residual_scale: NonNegative = neutral(1.0)
-    target_start: Literal["copy", "random"] = neutral("copy")
-    weights: ImportedEncoderSpec | None = neutral(None)
-    calibrate_norms: bool = neutral(False)
-    arguments: Arguments = field(default_factory=dict, hash=False, metadata={"neutral": {}})
-    definition: ImportedEncoderSpec | None = neutral(None)
+    output_norm: bool = False
+    projector_norm: bool = True
+    predictor_norm: bool = True
+    head_bias: bool = False
+    predictor_start: Literal["random", "identity"] = "random"
+    init: Init = "deepmind"
+    initial_scale: Positive = 1.0
+    residual_scale: NonNegative = 1.0
+    target_start: Literal["copy", "random"] = "copy"
+    weights: ImportedEncoderSpec | None = None
+    calibrate_norms: bool = False
+    arguments: Arguments = field(default_factory=dict, hash=False)
+    definition: ImportedEncoderSpec | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -198,15 +198,15 @@ class ObjectiveSpec:
     tau_base: Share | None
     beta: NonNegative
     temperature: Positive | None
-    normalization: Literal["l2", "layer", "batch", "none"] = neutral("l2")
-    scaled: bool = neutral(True)
-    predictor_fit: Literal["learned", "least_squares", "unit_least_squares"] = neutral("learned")
-    tau_schedule: Literal["cosine", "constant"] = neutral("cosine")
-    cross_model: Finite | None = neutral(None)
-    tangential: bool = neutral(False)
-    label_smoothing: ShareBelowOne = neutral(0.0)
-    method: MethodSource | None = neutral(None)
-    settings: dict[str, Any] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+    normalization: Literal["l2", "layer", "batch", "none"] = "l2"
+    scaled: bool = True
+    predictor_fit: Literal["learned", "least_squares", "unit_least_squares"] = "learned"
+    tau_schedule: Literal["cosine", "constant"] = "cosine"
+    cross_model: Finite | None = None
+    tangential: bool = False
+    label_smoothing: ShareBelowOne = 0.0
+    method: MethodSource | None = None
+    settings: dict[str, Any] = field(default_factory=dict, hash=False)
 
     @property
     def is_custom_class(self) -> bool:
@@ -218,7 +218,7 @@ class ObjectiveSpec:
         return self.predictor and self.predictor_fit == "learned"
 
     def canonical(self) -> ObjectiveSpec:
-        """Return the canonical form of this objective, in which every setting without effect has its neutral value."""
+        """Return the canonical form of this objective, in which every setting without effect has its default."""
         if self.name == "supervised":
             bare = ObjectiveSpec(
                 name=self.name, predictor=False, target=None, tau_base=None, beta=0.0, temperature=None
@@ -238,7 +238,6 @@ class ObjectiveSpec:
         return objective
 
 
-@keep_first_names
 @dataclass(frozen=True, kw_only=True)
 class OptimizerSpec:
     """The pretraining optimizer.
@@ -265,12 +264,12 @@ class OptimizerSpec:
     base_lr: NonNegative
     weight_decay: NonNegative
     momentum: ShareBelowOne
-    trust_coefficient: Positive | None = renamed("trust")
-    clip_lr: bool = neutral(False)
-    predictor_lr_multiplier: NonNegative = renamed("predictor_multiplier", 1.0)
-    projector_lr_multiplier: NonNegative = renamed("projector_multiplier", 1.0)
-    clip_norm: Positive | None = neutral(None)
-    no_decay: tuple[str, ...] = neutral((USUAL_EXCLUSIONS,))
+    trust_coefficient: Positive | None
+    clip_lr: bool = False
+    predictor_lr_multiplier: NonNegative = 1.0
+    projector_lr_multiplier: NonNegative = 1.0
+    clip_norm: Positive | None = None
+    no_decay: tuple[str, ...] = (USUAL_EXCLUSIONS,)
 
     def canonical(self) -> Self:
         """Reset the settings that this algorithm does not have."""
@@ -282,7 +281,6 @@ class OptimizerSpec:
         return optimizer
 
 
-@keep_first_names
 @dataclass(frozen=True, kw_only=True)
 class ScheduleSpec:
     """The training length, learning rate schedule and batch sizes.
@@ -299,9 +297,9 @@ class ScheduleSpec:
 
     epochs: PositiveInt
     warmup_epochs: NonNegativeInt
-    batch_size: NormBatch = renamed("update_batch")
-    bn_batch_size: NormBatch = renamed("statistics_batch")
-    decay: Literal["cosine", "none"] = neutral("cosine")
+    batch_size: NormBatch
+    bn_batch_size: NormBatch
+    decay: Literal["cosine", "none"] = "cosine"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -321,7 +319,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     optimizer: OptimizerSpec
     schedule: ScheduleSpec
     seed: int
-    precision: Precision = neutral("float32")
+    precision: Precision = "float32"
 
     is_pretraining: ClassVar[bool] = True
 
@@ -388,10 +386,6 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     @property
     def bn_batch_size(self) -> int:
         return self.schedule.bn_batch_size
-
-    # the names in version 0.4, which the code of older methods may read
-    update_batch = global_batch_size
-    statistics_batch = bn_batch_size
 
     @property
     def images(self) -> int:

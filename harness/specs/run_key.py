@@ -1,9 +1,8 @@
 """Compute the key of a run, a hash of the canonical JSON of its spec.
 
 `Spec.canonical` resets every setting that has no effect, so that two specs have the same key if they describe the same
-run in different ways. If a setting is added after runs have been recorded, it declares a neutral value, by
-`metadata={"neutral": value}`. The JSON leaves out every setting that has its neutral value, so that a new setting does
-not change the keys of existing runs. For the same reason, a renamed setting is hashed under its original name.
+run in different ways. The JSON leaves out every setting that has its default, so that a new setting does not change
+the keys of existing runs. For the same reason, a default must never change.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
 from typing import Any
 
-from harness.core.from_dict import FIRST_NAME
 from harness.specs.base import Spec
 
 # the number of hexadecimal digits in a key; with these 64 bits, two runs practically never get the same key
@@ -24,13 +22,29 @@ KEY_LENGTH = 16
 # Most values have these types, which need no conversion. Checking for them first makes `to_json_value` much faster,
 # which matters because the runs of all tables have a million settings in total.
 _JSON_SCALARS = frozenset((type(None), bool, int, str))
+# The keys of the papers' runs were computed with these names. To rename a field without moving keys, add it here.
+_HASHED_AS = {
+    "is_toy": "stand_in",
+    "crop_scale": "crop_area",
+    "flip_prob": "flip",
+    "color_jitter_prob": "jitter",
+    "grayscale_prob": "grayscale",
+    "blur_prob": "blur",
+    "solarize_prob": "solarize",
+    "trust_coefficient": "trust",
+    "predictor_lr_multiplier": "predictor_multiplier",
+    "projector_lr_multiplier": "projector_multiplier",
+    "batch_size": "batch",
+    "ScheduleSpec.batch_size": "update_batch",
+    "bn_batch_size": "statistics_batch",
+}
 _JSON_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False)
 
 
-def to_json_value(value: Any, first_names: bool = False) -> Any:
+def to_json_value(value: Any, for_key: bool = False) -> Any:
     """Convert `value` to JSON types; raise ValueError or TypeError if this is impossible.
 
-    With `first_names`, renamed settings get the names under which they are hashed.
+    With `for_key`, settings get the names under which they are hashed.
     """
     if value is None or isinstance(value, bool | int | str):
         return value
@@ -39,28 +53,31 @@ def to_json_value(value: Any, first_names: bool = False) -> Any:
             raise ValueError(f"{value} has no canonical form")
         return value + 0.0  # adding 0.0 turns -0.0 into 0.0
     if isinstance(value, tuple):
-        return [item if type(item) in _JSON_SCALARS else to_json_value(item, first_names) for item in value]
+        return [item if type(item) in _JSON_SCALARS else to_json_value(item, for_key) for item in value]
     if is_dataclass(value) and not isinstance(value, type):
         settings = {}
-        for name, json_name, neutral in _list_fields(type(value), first_names):
+        for name, json_name, default in _list_fields(type(value), for_key):
             item = getattr(value, name)
-            if neutral is MISSING or item != neutral:
-                settings[json_name] = item if type(item) in _JSON_SCALARS else to_json_value(item, first_names)
+            if default is MISSING or item != default:
+                settings[json_name] = item if type(item) in _JSON_SCALARS else to_json_value(item, for_key)
         return settings
     if isinstance(value, dict):
         if not all(isinstance(name, str) for name in value):
             raise TypeError(f"only text keys have a canonical form, not {list(value)!r}")
-        return {name: to_json_value(item, first_names) for name, item in value.items()}
+        return {name: to_json_value(item, for_key) for name, item in value.items()}
     raise TypeError(f"{type(value).__name__} has no canonical form: {value!r}")
 
 
 @cache
-def _list_fields(cls: type, first_names: bool) -> list[tuple[str, str, Any]]:
-    """Return the name of each field of a dataclass, its name in JSON, and its neutral value or MISSING."""
+def _list_fields(cls: type, for_key: bool) -> list[tuple[str, str, Any]]:
+    """Return the name of each field of a dataclass, its name in JSON, and its default or MISSING."""
     listed = []
     for field in fields(cls):
-        json_name = field.metadata.get(FIRST_NAME, field.name) if first_names else field.name
-        listed.append((field.name, json_name, field.metadata.get("neutral", MISSING)))
+        json_name = field.name
+        if for_key:
+            json_name = _HASHED_AS.get(f"{cls.__name__}.{field.name}") or _HASHED_AS.get(field.name, field.name)
+        default = field.default if field.default_factory is MISSING else field.default_factory()
+        listed.append((field.name, json_name, default))
     return listed
 
 
@@ -83,7 +100,7 @@ def flatten_settings(spec: Mapping[str, Any], prefix: str = "") -> Iterator[tupl
 
 
 def canonical_json(spec: Spec) -> str:
-    return _JSON_ENCODER.encode(to_json_value(spec.canonical(), first_names=True))
+    return _JSON_ENCODER.encode(to_json_value(spec.canonical(), for_key=True))
 
 
 def run_key(spec: Spec) -> str:

@@ -6,14 +6,12 @@ from dataclasses import dataclass, field, replace
 from typing import Annotated, Self
 
 from harness.core.from_dict import Bounds
-from harness.specs.base import keep_first_names, neutral, renamed
 from harness.specs.bounds import HueShift, Interval, NonNegativeInt, Positive, PositiveInt, PositiveShare, Share
 
 # the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
 MIN_BLURRED_SIZE_PX = 20
 
 
-@keep_first_names
 @dataclass(frozen=True, kw_only=True)
 class ViewSpec:
     """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
@@ -32,19 +30,19 @@ class ViewSpec:
 
     """
 
-    crop_scale: Interval[PositiveShare] = renamed("crop_area")
-    flip_prob: Share = renamed("flip")
-    color_jitter_prob: Share = renamed("jitter")
+    crop_scale: Interval[PositiveShare]
+    flip_prob: Share
+    color_jitter_prob: Share
     brightness: Share
     contrast: Share
     saturation: Share
     hue: HueShift
-    grayscale_prob: Share = renamed("grayscale")
-    blur_prob: Share = renamed("blur")
+    grayscale_prob: Share
+    blur_prob: Share
     blur_sigma: Interval[Positive]
-    solarize_prob: Share = renamed("solarize")
-    operations: Annotated[int, Bounds(at_least=0, at_most=2)] = neutral(0)
-    magnitude: Annotated[int, Bounds(at_least=0, at_most=30)] = neutral(0)
+    solarize_prob: Share
+    operations: Annotated[int, Bounds(at_least=0, at_most=2)] = 0
+    magnitude: Annotated[int, Bounds(at_least=0, at_most=30)] = 0
 
     def canonical(self) -> Self:
         """Reset the parameters of all operations that the view never applies, because they have no effect."""
@@ -121,7 +119,7 @@ class TransformSource:
     sha256: str
     mean: tuple[Share, Share, Share]
     std: tuple[Positive, Positive, Positive]
-    crops: tuple[tuple[PositiveInt, PositiveInt], ...] = neutral(())
+    crops: tuple[tuple[PositiveInt, PositiveInt], ...] = ()
 
     @property
     def crop_counts(self) -> list[int]:
@@ -146,8 +144,8 @@ class ViewPair:
 
     first: ViewSpec
     second: ViewSpec
-    further: dict[str, FurtherViews] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
-    transform: TransformSource | None = neutral(None)
+    further: dict[str, FurtherViews] = field(default_factory=dict, hash=False)
+    transform: TransformSource | None = None
 
     def with_sizes(self, image_size: int) -> list[tuple[ViewSpec, int]]:
         """Return every view of an image, with its height and width in pixels."""

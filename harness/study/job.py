@@ -14,7 +14,6 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.config.experiment import keep_saved_meaning, with_full_names
 from harness.config.saving import FileCopies
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, write_json
@@ -30,12 +29,11 @@ ID_PREFIX = "slurm-"  # an empty file in the job's folder is named after the id 
 
 @dataclass(frozen=True)
 class Job:
-    """The arguments of the `Study` that a job runs; version 0.4 wrote no `config_version`."""
+    """The arguments of the `Study` that a job runs."""
 
     request: Request
     profile: str
     cells: tuple[str, ...]
-    config_version: int = 1
 
 
 def write_job(selection: Selection, home: Path) -> Path:
@@ -43,9 +41,7 @@ def write_job(selection: Selection, home: Path) -> Path:
     folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
     copies = FileCopies()
     experiments = tuple(copies.refer_to_copies(one, folder) for one in selection.request.experiments)
-    job = Job(
-        replace(selection.request, experiments=experiments), selection.profile, selection.patterns, config_version=2
-    )
+    job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
     copies.write(folder)
     for name in ("experiments", "tables"):
         shutil.copytree(
@@ -79,7 +75,4 @@ def open_job(folder: Path) -> Iterator[Job]:
     except (FileNotFoundError, NotADirectoryError, ValueError) as error:
         raise ConfigError(f"{folder} is not a job folder ({error})", "submit the command again") from None
     with use_definitions(folder):
-        experiments = tuple(map(with_full_names, job.request.experiments))  # version 0.4 may have submitted it
-        if job.config_version == 1:
-            experiments = tuple(map(keep_saved_meaning, experiments))
-        yield replace(job, request=replace(job.request, experiments=experiments))
+        yield job

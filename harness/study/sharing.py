@@ -24,7 +24,6 @@ from harness.config.experiment import (
     Experiment,
     format_yaml,
     is_method_file,
-    keep_saved_meaning,
     read_experiment,
     read_saved,
     read_saved_datasets,
@@ -193,7 +192,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
     try:
         definition = from_dict(Definition, json.loads(text))
         _write_files(definition, folder)
-        experiment = read_experiment(folder / EXPERIMENT_FILE, saved_name=name)
+        experiment = read_experiment(folder / EXPERIMENT_FILE)
         if experiment.name != name:
             raise ValueError(f"its experiment has the name {experiment.name}")
         for dataset, facts in definition.datasets.items():
@@ -202,7 +201,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
-    return replace(keep_saved_meaning(experiment), was_saved=True, files=()), datasets
+    return replace(experiment, was_saved=True, files=()), datasets
 
 
 def _write_files(definition: Definition, folder: Path) -> None:

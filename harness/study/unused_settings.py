@@ -47,7 +47,7 @@ def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], r
         applied |= settings
 
     for message, setting in problems.items():
-        if setting not in applied and not expansion.experiment.is_as_saved:
+        if setting not in applied:
             raise ConfigError(message)
         print_notice(message)
 

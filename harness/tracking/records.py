@@ -36,7 +36,7 @@ from harness.core.files import (
     write_durably,
     write_json,
 )
-from harness.core.from_dict import from_dict
+from harness.core.from_dict import StructureError, from_dict
 from harness.specs.base import ENCODER_FILE, RunSpec, Spec
 from harness.specs.code_file import CODE_SOURCES
 from harness.specs.kinds import parse_spec
@@ -342,11 +342,14 @@ def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ign
     """
     try:
         spec = _read_verified(runs.run_folder(key) / SPEC_FILE, key)
-    except RecordError:
+    except RecordError as damaged:
         record = runs.read(key)
         if record is None:
             raise
-        spec = parse_spec(record.spec)
+        try:
+            spec = parse_spec(record.spec)
+        except StructureError:
+            raise damaged from None
         if run_key(spec) != key:
             raise
     assert isinstance(spec, of), f"{spec.kind} is not a {of.__name__}"

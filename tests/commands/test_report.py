@@ -180,21 +180,6 @@ def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> No
     ]
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("installation")
-def test_the_paper_keeps_a_table_whose_runs_are_older_than_a_metric(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("PATH", "")
-    selection = Study("tables", seeds=1).selection
-    results = GeneratedResults(one for one in selection.expansions if one.table == "raft1")
-    for record in results.records.values():
-        record.results["pretrain.uniform"] = record.results.pop("pretrain.representation_uniform")
-    tables = build_tables(selection, results, PreparedDatasets())
-    (source,) = write_paper(selection, tables, {}, results, tmp_path, two_columns=False).files
-    assert mentions(source.read_text(encoding="utf-8"), "tableraft1", "figureraft4")
-
-
 @pytest.mark.soak
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")

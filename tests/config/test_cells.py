@@ -298,11 +298,6 @@ def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None
     assert combinations() == [{}]
 
 
-def test_a_saved_sweep_with_two_spellings_of_a_value_stays_readable() -> None:
-    saved = Experiment(recipe="byol_r50_300ep", grid={"a.x": [1, 1.0]}, was_saved=True)
-    assert [cell.name for cell in list_cells(saved)] == ["x1", "x1.0"]
-
-
 def test_ranges_match_numpy() -> None:
     """Check the values of logarithmic and linear ranges, which are rounded to three digits."""
     log = [one["a"] for one in combinations(grid={"a": "log:0.003:2:7"})]

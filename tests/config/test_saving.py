@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from pathlib import Path
 
@@ -10,8 +9,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment import DATASETS_FILE, read_saved_datasets, saved_names
-from harness.specs.datasets import DatasetFacts
+from harness.config.experiment import saved_names
 from harness.study.study import Study
 from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
@@ -147,12 +145,3 @@ def test_a_copied_and_edited_folder_gets_its_own_tables() -> None:
     saved_file("copy").write_text(f"{saved_file('mine').read_text()}evaluate: linear_imagenet\n")
     assert main(["report", "copy"]) == 0
     assert (saved_file("copy").parent / "laptop" / "copy.md").exists()
-
-
-@pytest.mark.parametrize("is_toy", [False, True])
-def test_dataset_facts_saved_by_version_0_4_stay_readable(is_toy: bool) -> None:
-    facts = {"classes": 2, "train_images": 8, "valid_images": 2, "test_images": 2, "split_id": "content-0"}
-    file = saved_file("old").with_name(DATASETS_FILE)
-    file.parent.mkdir(parents=True)
-    file.write_text(json.dumps({"photos": facts | {"stand_in": is_toy}}))
-    assert read_saved_datasets("old") == {"photos": DatasetFacts(**facts, is_toy=is_toy)}

@@ -83,10 +83,6 @@ def find_pretraining(command: str) -> PretrainSpec:
             "byol --grid hue=0,0.2",
             f"{BYOL} --paired data.views.first.hue=0,0.2 --paired data.views.second.hue=0,0.2",
         ),
-        (  # the names of version 0.4
-            "byol optimizer.trust=0.01 schedule.update_batch=64 evaluate.batch=64 data.views.first.blur=0",
-            "byol trust_coefficient=0.01 batch_size=64 evaluate.batch_size=64 first.blur_prob=0",
-        ),
     ],
 )
 def test_a_short_command_has_the_run_keys_of_the_full_one(short: str, full: str) -> None:
@@ -165,7 +161,7 @@ def test_a_number_names_a_table_where_it_cannot_be_a_second_value() -> None:
 
 
 def test_the_id_of_a_cell_can_use_a_short_name() -> None:
-    Path("mine.yaml").write_text('cells:\n  - {id: "lr_{lr}", grid: {lr: [0.1, 0.2]}, evaluate: {batch: 64}}\n')
+    Path("mine.yaml").write_text('cells:\n  - {id: "lr_{lr}", grid: {lr: [0.1, 0.2]}, evaluate: {batch_size: 64}}\n')
     (table,) = Study("mine.yaml", profile="imagenet").selection.expansions
     assert table.cells == ("lr_0.1", "lr_0.2")
     assert [one.settings["optimizer.base_lr"] for one in table.replicates] == [0.1, 0.2]
@@ -277,13 +273,3 @@ def test_options_for_resources_set_the_variables(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(os, "environ", dict(os.environ))
     site = select("byol --devices 2 --num-workers 3").site
     assert (site.devices, site.threads) == (2, 3)
-
-
-def test_a_renamed_command_or_variable_gives_the_new_name(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(["rehearse", "5b"]) == 2
-    assert mentions(capsys.readouterr().err, "harness smoke-test")
-    monkeypatch.setenv("HARNESS_WORKERS", "2")
-    assert main(["plan", "5b"]) == 2
-    assert mentions(capsys.readouterr().err, "HARNESS_DEVICES")

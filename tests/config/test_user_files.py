@@ -16,12 +16,11 @@ from harness.cli import main
 from harness.config.expanded_table import CellReplicate
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
-from harness.specs.datasets import SYNTHETIC_SUFFIX
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.study.job import JOB_FILE, open_job, write_job
+from harness.study.job import open_job, write_job
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import Results
@@ -29,7 +28,7 @@ from harness.tracking.results_file import write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 from tests.support.messages import mentions, raises_naming
-from tests.support.sweeps import declare, saved_file
+from tests.support.sweeps import declare
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("without_ray", "without_mlflow")
@@ -187,7 +186,7 @@ def test_every_setting_has_the_same_effect_in_a_file_as_with_set(evaluation: str
         ("data: {views: {hue: 0.3}}", {"data.views.first.hue": 0.3, "data.views.second.hue": 0.3}),
         ("flip_prob: 0.3\naugmentations: crop_only", {"data.views": "crop_only", "data.views.flip_prob": 0.3}),
         ("precision: bf16\nbackbone: {name: resnet18}", {"precision": "bfloat16", "model.encoder": "resnet18"}),
-        ("schedule: {update_batch: 64}", {"schedule.batch_size": 64, "schedule.bn_batch_size": 64}),
+        ("schedule: {batch_size: 64}", {"schedule.batch_size": 64, "schedule.bn_batch_size": 64}),
     ],
 )
 def test_a_recipe_accepts_the_names_that_set_accepts(text: str, values: dict[str, Any]) -> None:
@@ -195,8 +194,8 @@ def test_a_recipe_accepts_the_names_that_set_accepts(text: str, values: dict[str
 
 
 def test_evaluations_and_views_files_accept_these_names_too() -> None:
-    write("probe.yaml", "lr: 1e-2\nbatch: 32\nflip: 0.25", "linear_imagenet")
-    write("views.yaml", "hue: 3e-1\nsecond: {blur: 0.7}", "byol")
+    write("probe.yaml", "lr: 1e-2\nbatch_size: 32\nflip_prob: 0.25", "linear_imagenet")
+    write("views.yaml", "hue: 3e-1\nsecond: {blur_prob: 0.7}", "byol")
     replicate = first(write("mine.yaml", "augmentations: views.yaml"), evaluate="probe.yaml")
     probe = replicate.evaluation
     views = replicate.encoder.data.views
@@ -214,48 +213,12 @@ def write_method(recipe: dict[str, Any]) -> str:
     return "mine.py"
 
 
-@pytest.mark.parametrize(
-    "recipe",
-    [
-        {"batch_size": 512, "local.crop_scale": (0.1, 0.2), "augmentations": "dino", "linear.batch_size": 64},
-        {  # the names of version 0.4
-            "data.views": "dino",
-            "data.views.further.local.crop_area": (0.1, 0.2),
-            "schedule.update_batch": 512,
-            "schedule.statistics_batch": 512,
-            "linear.batch": 64,
-        },
-    ],
-)
-def test_the_recipe_of_a_method_accepts_short_and_old_names(recipe: dict[str, Any]) -> None:
+def test_the_recipe_of_a_method_accepts_short_names() -> None:
+    recipe = {"batch_size": 512, "local.crop_scale": (0.1, 0.2), "augmentations": "dino", "linear.batch_size": 64}
     replicate = first(write_method(recipe), profile="imagenet")
     spec = replicate.encoder
     assert (spec.global_batch_size, spec.bn_batch_size, replicate.evaluation.batch_size) == (512, 512, 64)
     assert spec.data.views.further["local"].crop_scale == (0.1, 0.2)
-
-
-@pytest.mark.parametrize("extends", ["", "extends: laptop"])
-def test_a_profile_accepts_the_old_name_of_synthetic_datasets(extends: str) -> None:
-    text = f"profile: old\ndescription: old\nmachine: cpu\nstand_ins: true\n{extends}"
-    Path("experiments/profiles/old.yaml").write_text(text)
-    assert first("byol", profile="old").encoder.data.dataset == f"imagenet{SYNTHETIC_SUFFIX}"
-
-
-def test_a_profile_accepts_the_names_of_version_0_4() -> None:
-    text = Path("experiments/profiles/laptop.yaml").read_text()
-    for new, old in (
-        ("bn_batch_size", "statistics_batch"),
-        ("schedule.batch_size", "schedule.update_batch"),
-        ("batch_size", "batch"),
-        ("trust_coefficient", "trust"),
-        ("crop_scale", "crop_area"),
-        ("flip_prob", "flip"),
-    ):
-        text = text.replace(new, old)
-    Path("experiments/profiles/old.yaml").write_text(text)
-    for evaluation in ("linear", "transfer_finetune"):
-        old_runs, new_runs = (first("dino", evaluate=evaluation, profile=name) for name in ("old", "laptop"))
-        assert old_runs.keys == new_runs.keys
 
 
 def test_a_cell_can_name_a_batch_size_alone_and_the_encoder_for_cifar() -> None:
@@ -471,76 +434,14 @@ def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() ->
     assert (probe.epochs, probe.data.dataset, probe.data.flip_prob) == (80, "imagenet", 0)
 
 
-# Experiments of version 0.4
-
-COPIES = "files/0123456789abcdef"
-OLD_FILES = {
-    "mine.yaml": (
-        f"extends: {BYOL}\ndata: {{dataset: cifar10, image_size: 32, views: {{first: {{blur: 0.5}}}}}}\n"
-        "objective: {tau_base: 0.996, temperature: 0.5}\noptimizer: {base_lr: 1.0, trust: 0.002}\n"
-        "schedule: {epochs: 1000, update_batch: 256, statistics_batch: 256}\n"
-    ),
-    "probe.yaml": "extends: linear_imagenet\nepochs: 5\nbatch: 64\ndata: {flip: 0.25}\n",
-    "full.yaml": COMPLETE.replace("base_lr: 0.3", "base_lr: 0.05"),
-}
+# Saving
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("definition", "key"),  # version 0.4 has computed the keys
-    [
-        (f"recipe: {COPIES}/mine.yaml\nevaluate: {COPIES}/probe.yaml", "ee7b0202bdef00ae"),
-        (f"recipe: {COPIES}/full.yaml\nset: {{schedule.epochs: 3}}", "cfbc299d1356cbcd"),
-        (f"recipe: {BYOL}\nset: {{data.dataset: cifar10}}", "ab3edb66263f439e"),
-        (f"recipe: {BYOL}\nset: {{data.image_size: 24}}\nevaluate: transfer_linear", "105c9133233f604e"),
-        (f"extends: table1a\nmethods: [{BYOL}]", "bb17bf802ad328bb"),
-    ],
-    ids=["files", "complete", "dataset", "image size", "custom row"],
-)
-def test_an_experiment_of_version_0_4_keeps_its_runs(
-    definition: str, key: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def list_keys(target: str, **options: Any) -> set[str]:
-        return {one.evaluation_key for one in expand(target, **options).values()}
-
-    # synthetic datasets have been renamed since, and nothing else may change a key
-    monkeypatch.setattr("harness.config.profile.SYNTHETIC_SUFFIX", "-stand-in")
-    folder = saved_file("old").parent
-    (folder / COPIES).mkdir(parents=True)
-    for name, text in OLD_FILES.items():
-        (folder / COPIES / name).write_text(text)
-    saved_file("old").write_text(f"name: old\n{definition}\n")
-    keys = list_keys("old")
-    assert key in keys
-    assert mentions(read_notes("old"), "config_version")
-
-    results = write_old_results(folder)
-    declare(["run", "old"])
-    assert list_keys("old") == keys
-    monkeypatch.setenv("HARNESS_HOME", "empty")
-    assert list_keys("old", source=results) == keys
-
-
-def write_old_results(folder: Path) -> Path:
-    """Write a results file that has the files of a saved experiment as they are."""
-    files = {str(file.relative_to(folder)): file.read_text() for file in folder.rglob("*.yaml")}
-    definition = json.dumps({"files": files, "datasets": {}})
-    write_results_file(Path("old.json"), Results(), [], "commit", {folder.name: definition})
-    return Path("old.json")
-
-
-@pytest.mark.parametrize("is_old", [True, False])
-def test_a_queued_job_keeps_the_rules_of_its_version(is_old: bool) -> None:
+def test_a_queued_job_keeps_literal_values() -> None:
     study = Study(write("mine.yaml", "epochs: 1000"))
-    folder = write_job(study.selection, study.site.home)
-    if is_old:
-        file = folder / JOB_FILE
-        job = json.loads(file.read_text())
-        del job["config_version"], job["request"]["experiments"][0]["config_version"]
-        file.write_text(json.dumps(job))
-    with open_job(folder) as queued:
+    with open_job(write_job(study.selection, study.site.home)) as queued:
         (table,) = Study(queued.request).selection.expansions
-    assert table.replicates[0].settings["schedule.epochs"] == (40 if is_old else 1000)
+    assert table.replicates[0].settings["schedule.epochs"] == 1000
 
 
 def test_a_new_experiment_keeps_its_literal_values_when_it_is_saved() -> None:

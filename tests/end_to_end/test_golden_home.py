@@ -1,7 +1,7 @@
 """Test that a results folder written by an earlier version gives the same tables.
 
 tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretraining run that was interrupted at step 12 of
-20, a failed evaluation, the MLflow store, and the table made at that time. Never change small.tar.gz.
+20, a failed evaluation, the MLflow store, and the table made at that time. Never regenerate small.tar.gz.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score
 
 from harness.config.expand import expand_table
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError, DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
@@ -30,7 +31,6 @@ from harness.execution.encoders import load_encoder
 from harness.execution.run import RunLog, execute_run
 from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
-from harness.specs.code_file import hash_source
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
@@ -278,7 +278,7 @@ def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
     record = execute_run(key, place)
     assert record.state == "done"
     assert record.cost["updates"] == 5
-    assert record.inputs["method"] == hash_source(source)
+    assert record.inputs["method"] == hash_code(source)
 
 
 def test_output_is_shown_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -17,7 +17,6 @@ from harness.specs.datasets import (
     dataset_facts,
     find_dataset,
     is_synthetic,
-    list_datasets,
     remember_datasets,
 )
 from harness.tracking.code_version import code_digest
@@ -69,12 +68,6 @@ def test_lookup_order_is_assumed_then_prepared_then_remembered(prepared: Path) -
         assert dataset_facts("mine", prepared) == theirs
     remember_datasets({"mine": theirs})
     assert dataset_facts("mine") == ours
-
-
-def test_synthetic_datasets_keep_their_old_names_without_listing_them() -> None:
-    assert dataset_facts("pets-stand-in") == dataset_facts("pets-synthetic")
-    assert is_synthetic("pets-stand-in")
-    assert "pets-stand-in" not in list_datasets()
 
 
 def test_a_custom_dataset_is_not_synthetic_because_of_its_name(tmp_path: Path) -> None:

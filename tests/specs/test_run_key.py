@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -190,10 +190,10 @@ class Older:
 @dataclass(frozen=True, kw_only=True)
 class Newer:
     epochs: int
-    trick: bool = field(default=False, metadata={"neutral": False})
+    trick: bool = False
 
 
-def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
+def test_a_new_field_at_its_default_has_no_effect() -> None:
     assert to_json_value(Newer(epochs=3)) == to_json_value(Older(epochs=3)) == {"epochs": 3}
     assert to_json_value(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
     for value in (Newer(epochs=3), Newer(epochs=3, trick=True)):

@@ -18,12 +18,12 @@ from harness.cli import main, parse_arguments
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.config.saving import save_experiment
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.table import build_table
-from harness.specs.code_file import hash_source
 from harness.specs.pretraining import PretrainSpec
 from harness.study.report import report_folder
 from harness.study.selection import Selection
@@ -121,7 +121,7 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     selection = _select("1a", str(moco), mine, profile="laptop")
     (layout,) = selection.layouts.values()
     assert mentions(layout.caption, "MoCo", "mine")
-    digest = hash_source(moco.read_bytes())[:16]
+    digest = hash_code(moco.read_bytes())[:16]
     assert mentions(layout.notes[0], "MoCo", "moco.py", digest, "temperature", 0.2, "queue", 65536)
     assert mentions(layout.notes[1], "moco", "crop_scale", "flip_prob", "batch_size", 256, 128, "base_lr", 0.03)
     _, training = (note for note in layout.notes if mentions(note, "mine"))

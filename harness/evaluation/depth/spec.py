@@ -8,7 +8,7 @@ from typing import Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import DenseData, EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral, renamed
+from harness.specs.base import DenseData, EndToEndSpec, EvaluationConfig, Float32Precision, Spec
 from harness.specs.bounds import HueShift, Interval, NonNegative, NormBatch, Positive, PositiveInt, Share, ShareBelowOne
 from harness.specs.costs import CostTable, NetworkCost
 from harness.specs.metrics import Metric
@@ -36,20 +36,20 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
     data: DenseData
     frame: tuple[PositiveInt, PositiveInt]
     crop: tuple[PositiveInt, PositiveInt]
-    flip_prob: Share = renamed("flip")
-    grayscale_prob: Share = renamed("grayscale")
+    flip_prob: Share
+    grayscale_prob: Share
     brightness: Share
     saturation: Interval[NonNegative]
     hue: HueShift
     learning_rate: Positive
     steps: PositiveInt
-    batch_size: NormBatch = renamed("batch")
+    batch_size: NormBatch
     momentum: ShareBelowOne
     weight_decay: NonNegative
     seed: int
-    warmup_fraction: Share = neutral(0.0)
-    decay: Literal["cosine", "none"] = neutral("none")
-    precision: Float32Precision = neutral("float32")
+    warmup_fraction: Share = 0.0
+    decay: Literal["cosine", "none"] = "none"
+    precision: Float32Precision = "float32"
 
     title = "depth estimation"
     metrics = (

@@ -14,8 +14,6 @@ from harness.specs.base import (
     EvaluationConfig,
     Float32Precision,
     Spec,
-    neutral,
-    renamed,
     replace_settings,
 )
 from harness.specs.bounds import (
@@ -66,14 +64,14 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     learning_rate: Positive
     drops: RateDrops
     steps: PositiveInt
-    batch_size: PositiveInt = renamed("batch")
+    batch_size: PositiveInt
     momentum: ShareBelowOne
     weight_decay: NonNegative
     seed: int
-    samples: PositiveInt = neutral(512)
-    warmup_steps: NonNegativeInt = neutral(0)
-    max_gradient_norm: Positive | None = neutral(None)
-    precision: Float32Precision = neutral("float32")
+    samples: PositiveInt = 512
+    warmup_steps: NonNegativeInt = 0
+    max_gradient_norm: Positive | None = None
+    precision: Float32Precision = "float32"
 
     title = "detection"
     metrics = (Metric("ap50", "AP50", "percent", 1),)

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal, Self
 
 from harness.core.from_dict import Bounds, StructureError
 from harness.specs import checks
-from harness.specs.base import Precision, RandomCropData, Spec, neutral, renamed
+from harness.specs.base import Precision, RandomCropData, Spec
 from harness.specs.bounds import Choices, NonNegative, NormBatch, Positive, PositiveInt, ShareBelowOne
 from harness.specs.choice import CandidateGrid, CandidateSpec
 from harness.specs.costs import CostTable, NetworkCost, Workload
@@ -46,14 +46,14 @@ class FinetuneSpec(CandidateSpec):
     data: RandomCropData
     learning_rate: Positive
     epochs: PositiveInt | None
-    batch_size: NormBatch = renamed("batch")
+    batch_size: NormBatch
     momentum: ShareBelowOne
     weight_decay: NonNegative
     seed: int
-    precision: Precision = neutral("float32")
-    steps: PositiveInt | None = neutral(None)
-    statistics_steps: Positive | None = neutral(None)
-    hopeless_points: Annotated[float, Bounds(at_least=0, below=100)] | None = neutral(None)
+    precision: Precision = "float32"
+    steps: PositiveInt | None = None
+    statistics_steps: Positive | None = None
+    hopeless_points: Annotated[float, Bounds(at_least=0, below=100)] | None = None
 
     @property
     def updates(self) -> float:
@@ -118,16 +118,16 @@ class FinetuneGrid(CandidateGrid):
     data: RandomCropData
     learning_rates: Choices[Positive]
     weight_decays: Choices[NonNegative]
-    batch_size: NormBatch = renamed("batch")
+    batch_size: NormBatch
     momentum: ShareBelowOne
     seed: int
-    epochs: Choices[PositiveInt] | None = neutral(None)
-    steps: PositiveInt | None = neutral(None)
-    over_learning_rate: bool = neutral(False)
-    statistics_steps: Positive | None = neutral(None)
-    hopeless_points: Annotated[float, Bounds(at_least=0, below=100)] | None = neutral(None)
-    retrain: Literal["train+valid"] | None = neutral(None)
-    precision: Precision = neutral("float32")
+    epochs: Choices[PositiveInt] | None = None
+    steps: PositiveInt | None = None
+    over_learning_rate: bool = False
+    statistics_steps: Positive | None = None
+    hopeless_points: Annotated[float, Bounds(at_least=0, below=100)] | None = None
+    retrain: Literal["train+valid"] | None = None
+    precision: Precision = "float32"
 
     title = "fine-tuning"
     metrics = (TOP1, TOP5, MEAN_PER_CLASS, MAP11)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Literal, Self
 
 from harness.specs import checks
-from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Spec, neutral
+from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Spec
 from harness.specs.bounds import Choices, Positive, PositiveInt
 from harness.specs.costs import CostTable, Workload, feature_bytes
 from harness.specs.datasets import dataset_facts
@@ -37,7 +37,7 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     neighbours: Choices[PositiveInt]
     temperature: Positive
     precision: Literal["float32", "tf32", "bfloat16", "float16"]
-    crop: Crop = neutral("224/256")
+    crop: Crop = "224/256"
 
     title = "nearest neighbours"
     heading = "kNN"

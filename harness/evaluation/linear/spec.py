@@ -16,8 +16,6 @@ from harness.specs.base import (
     RandomCropData,
     SharedFeatures,
     Spec,
-    neutral,
-    renamed,
 )
 from harness.specs.bounds import Choices, NonNegative, Positive, PositiveInt, ShareBelowOne
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload, feature_bytes
@@ -37,7 +35,7 @@ class LinearData(RandomCropData):
     """
 
     train: Literal["train", "train+valid"]
-    view: ViewSpec | None = neutral(None)
+    view: ViewSpec | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -73,16 +71,16 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     learning_rates: Choices[Positive]
     momentum: ShareBelowOne
     epochs: PositiveInt
-    batch_size: PositiveInt = renamed("batch")
+    batch_size: PositiveInt
     seed: int
-    optimizer: Literal["sgd", "adam", "lars"] = neutral("sgd")
-    weight_decay: NonNegative = neutral(0.0)
-    logit_clip: Positive | None = neutral(None)
-    logit_penalty: NonNegative = neutral(0.0)
-    batch_norm: bool = neutral(False)
-    augment: bool = neutral(True)
-    crop: Crop = neutral("224/256")
-    precision: Precision = neutral("float32")
+    optimizer: Literal["sgd", "adam", "lars"] = "sgd"
+    weight_decay: NonNegative = 0.0
+    logit_clip: Positive | None = None
+    logit_penalty: NonNegative = 0.0
+    batch_norm: bool = False
+    augment: bool = True
+    crop: Crop = "224/256"
+    precision: Precision = "float32"
 
     title = "linear evaluation"
     heading = "Linear"

@@ -8,7 +8,7 @@ from typing import Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import CentreCropData, EvaluationConfig, EvaluationSpec, Spec, neutral
+from harness.specs.base import CentreCropData, EvaluationConfig, EvaluationSpec, Spec
 from harness.specs.bounds import NonNegativeInt, Positive, PositiveInt
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import dataset_facts
@@ -66,7 +66,7 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     subject: str
     data: CentreCropData
     strengths: RegularisationRange
-    cross_validate_below: NonNegativeInt = neutral(0)
+    cross_validate_below: NonNegativeInt = 0
 
     title = "logistic regression"
     metrics = (TOP1, TOP5, MEAN_PER_CLASS, MAP11)

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import DenseData, Float32Precision, Spec, neutral, renamed
+from harness.specs.base import DenseData, Float32Precision, Spec
 from harness.specs.bounds import (
     Choices,
     Interval,
@@ -43,15 +43,15 @@ class SegmentationSpec(CandidateSpec):
     data: DenseData
     crop: PositiveInt
     scales: Interval[Positive]
-    flip_prob: Share = renamed("flip")
+    flip_prob: Share
     learning_rate: Positive
     drops: RateDrops
     steps: PositiveInt
-    batch_size: NormBatch = renamed("batch")
+    batch_size: NormBatch
     momentum: ShareBelowOne
     weight_decay: NonNegative
     seed: int
-    precision: Float32Precision = neutral("float32")
+    precision: Float32Precision = "float32"
 
     activation_factor = 1.2  # the head has large feature maps
 
@@ -91,16 +91,16 @@ class SegmentationGrid(CandidateGrid):
     data: DenseData
     crop: PositiveInt
     scales: Interval[Positive]
-    flip_prob: Share = renamed("flip")
+    flip_prob: Share
     learning_rates: Choices[Positive]
     drops: RateDrops
     steps: PositiveInt
-    batch_size: NormBatch = renamed("batch")
+    batch_size: NormBatch
     momentum: ShareBelowOne
     weight_decay: NonNegative
     retrain: Literal["train+valid"]
     seed: int
-    precision: Float32Precision = neutral("float32")
+    precision: Float32Precision = "float32"
 
     title = "segmentation"
     metrics = (Metric("miou", "mIoU", "percent", 1),)

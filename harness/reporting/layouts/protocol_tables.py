@@ -78,8 +78,7 @@ def _list_augmentations(profile: str) -> ProtocolNumbers:
     numbers = {}
     for metric, view in (("views.t", views.first), ("views.t_prime", views.second)):
         numbers["crop", metric] = 1.0  # every view is cropped
-        # a cell keeps its id if its setting is renamed, because papers cite numbers by these ids
-        for setting, value in to_json_value(view, first_names=True).items():
+        for setting, value in to_json_value(view).items():
             if isinstance(value, float):
                 numbers[setting, metric] = value
     return numbers

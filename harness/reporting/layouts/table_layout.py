@@ -15,7 +15,6 @@ from harness.core.paths import definitions_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import is_test_metric
-from harness.specs.old_names import update_name
 from harness.specs.pretraining import PretrainSpec
 
 LabelValue = bool | int | float | str | None
@@ -347,7 +346,6 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
         paper_table=table,
         rows=tuple(_expand_rows(layout, document)),
         quoted=tuple(quoted),
-        settings={column: update_name(setting) for column, setting in layout.settings.items()},
     )
     _check_rows(layout, document, cells)
     _check_metrics(layout, document)
