@@ -9,5 +9,5 @@ data:
 blur_prob: 0.0
 model: {encoder: conv4.py, projector: [256, 64], output_norm: false}
 optimizer: {name: adam, base_lr: 1.0e-3, weight_decay: 0.0, trust_coefficient: null}
-schedule: {epochs: 200, warmup_epochs: 0, decay: none, batch_size: 128, bn_batch_size: 128}
+schedule: {epochs: 200, warmup_epochs: 0, decay: none, batch_size: 128}
 precision: float32

@@ -68,7 +68,7 @@ def describe_methods() -> dict[str, str]:
 
 
 def describe_profiles() -> dict[str, str]:
-    return {name: read_profile(name)[0].description for name in profile_names()}
+    return {name: read_profile(name).description for name in profile_names()}
 
 
 def describe_experiments() -> dict[str, str]:

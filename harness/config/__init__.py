@@ -1,12 +1,10 @@
 """Derive the settings of each run from YAML files, the profile and command-line overrides.
 
-This package does not depend on torch, Ray or MLflow.
+    options.py, experiment.py   the command line or a file becomes an `Experiment`, with full setting names
+    cells.py, custom_rows.py    the experiment becomes cells
+    stack.py                    a cell becomes layers: built-in files, method, user's files, cell, overrides
+    resolve.py, scaling.py      the layers and the profile become specs
+    no_effect.py                a value that affects no spec is refused
 
-A setting that affects none of a command's runs is an error. There are three reasons why a setting may not affect a run:
-
-- It is inactive: another setting disables it. For example, β = 0 disables the temperature (inactive_settings.py).
-- It is unused: the code of a custom method never reads it (unused_settings.py in specs/ and in study/).
-- It belongs to another optimizer, objective or encoder. For example, SGD has no LARS trust coefficient.
-
-In the last two cases, unapplied_settings.py removes the setting from the cell, so that the cell keeps its run key.
+docs/design.md gives the rules for settings. This package does not depend on torch, Ray or MLflow.
 """

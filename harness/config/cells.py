@@ -13,17 +13,16 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from harness.config.experiment import DEFAULT_RECIPE, NO_EVALUATION, CellEntry, Experiment, find_recipe, is_method_file
+from harness.config.layers import Layer, Stated
 from harness.config.names import is_file_name, short_name
 from harness.config.search import NUMBER_PATTERN, SearchRange
 from harness.config.setting_files import read_method_settings
 from harness.config.setting_names import EVALUATION_PREFIX
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.text import join_words
-from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.method_file import MethodFile
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
@@ -38,14 +37,6 @@ MAX_CELLS = 10_000  # a larger sweep is almost certainly a typo
 _EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
 
 
-class Stated(NamedTuple):
-    """The value of a setting and its origin: a file and line, or a command-line option."""
-
-    value: Any
-    where: str
-
-
-Layer = dict[str, Stated]  # by dotted key
 Combination = dict[str, Any]  # a value for each varied setting
 
 
@@ -64,8 +55,9 @@ class DeclaredCell:
         trial: the 1-based index of the cell's combination; 0 if no grid applies to the cell.
         combination: the swept values that affect this cell.
         repeats: for an additional evaluation, the id of the cell with the same encoder and the first evaluation.
-        written: the values from the user's recipe file. `SettingFilter` fills in `written` and `unapplied`.
-        unapplied: the settings that do not apply to the cell's pretraining run, each with an error message.
+        asked: the pretraining values from the method, the user's files, the cell and the overrides.
+        unapplied: the settings that have no effect on this cell. `check_effects` fills in `asked` and `unapplied`.
+        left_out: the name and origin of values that are skipped, to find out whether they have an effect.
         imposed, table_recipe: for a recipe that is added to one of the paper's tables, the settings that are taken from
             BYOL's cell, and that cell's recipe.
 
@@ -87,8 +79,9 @@ class DeclaredCell:
     trial: int = 0
     combination: Mapping[str, Any] = field(default_factory=dict)
     repeats: str = ""
-    written: Layer = field(default_factory=dict)
-    unapplied: dict[str, str] = field(default_factory=dict)
+    asked: Layer = field(default_factory=dict)
+    unapplied: tuple[str, ...] = ()
+    left_out: frozenset[tuple[str, str]] = frozenset()
     imposed: tuple[str, ...] = ()
     table_recipe: str = ""
 
@@ -342,25 +335,20 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
 
 def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
     """Apply the overrides that are relevant to this cell."""
-    fitting = {name: stated for name, stated in overrides.items() if not _explain_lack(cell, name)}
-    if "data.dataset" in overrides:  # an imported encoder is not trained on the dataset, but it is evaluated on it
-        fitting["data.dataset"] = overrides["data.dataset"]
+    fitting = {}
+    for name, stated in overrides.items():
+        # an imported encoder is not trained on the dataset, but it is evaluated on it
+        if name == "data.dataset" or not _explain_lack(cell, name):
+            fitting[name] = stated._replace(is_literal=True)
     return replace(cell, overrides=cell.overrides | fitting)
 
 
 def _explain_lack(cell: DeclaredCell, setting: str) -> str:
-    """Return why a setting does not apply to this cell, or an empty string if it may apply."""
+    """Return why a cell has no run to which a setting could apply, or an empty string."""
     if setting.startswith(EVALUATION_PREFIX):
         return f"evaluation '{NO_EVALUATION}' has no settings" if cell.evaluation_name == NO_EVALUATION else ""
     if cell.imported:
         return f"imported encoders are not trained; evaluation settings start with `{EVALUATION_PREFIX}`"
-    section, _, name = setting.rpartition(".")
-    known = cell.method.settings if cell.method else {}
-    if section == METHOD_SETTINGS_KEY and name not in known:
-        return unknown_name_message(name, known)
-    if cell.method and setting in cell.method.fixed and setting not in (*cell.changes, *cell.method.unused):
-        own = f"; the method's own settings are {join_words(known)}" if known else ""
-        return f"is fixed by {cell.method.file} and cannot be set here{own}"
     return ""
 
 

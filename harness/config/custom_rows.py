@@ -13,19 +13,19 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from harness.config.cells import DeclaredCell, Layer, Stated
+from harness.config.cells import DeclaredCell
 from harness.config.encoders import read_description
 from harness.config.experiment import DEFAULT_RECIPE, Experiment, find_recipe, is_method_file, is_recipe
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
+from harness.config.layers import Layer, Stated, flatten_mapping, list_values, overlay
 from harness.config.method_names import BUILT_IN_METHODS
 from harness.config.names import is_file_name, short_name
-from harness.config.setting_files import read_method_settings, read_recipe_files
-from harness.config.setting_names import EVALUATION_PREFIX, VIEWS
+from harness.config.setting_files import read_layers, read_method_settings
+from harness.config.setting_names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, Scope
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls
 from harness.specs.method_file import MethodFile
-from harness.specs.run_key import flatten_settings
 
 CUSTOM_PREFIX = "custom."  # prefixes the row name in cell ids, because a custom row may be named `byol` or `simclr`
 _FIXED_BY_EVERY_TABLE = ("data.dataset", "data.split", "schedule.epochs")
@@ -70,13 +70,14 @@ class _CustomRow:
     is_imported: bool = False
     method: MethodFile | None = None
     recipe: Mapping[str, Any] = field(default_factory=dict)
-    overruled: tuple[str, ...] = ()
+    chosen: tuple[str, ...] = ()  # the settings that its method or recipe chooses
     imposed: tuple[str, ...] = ()
 
 
 def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Iterator[tuple[DeclaredCell, CustomCell]]:
     """Yield the cells of the custom rows, cheapest first. Skip built-in methods that are already in the table."""
     rows = _list_custom_rows(experiment, cells)
+    overruled = {row.reference: _list_overruled(experiment, cells, row) for row in rows}
     names = set()
     for rank, (pattern, new_id) in enumerate(experiment.custom_cells.items()):
         matching = [cell for cell in cells if fnmatchcase(cell.name, pattern)]
@@ -88,8 +89,18 @@ def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Itera
                 raise experiment.error("methods", f"two rows would be named {row_id}; rename a file")
             names.add(name)
             label = experiment.labels.get(row_id, row.title)
-            custom = CustomCell(cell.name, row_id, label, column, rank == 0, row.method, row.recipe, row.overruled)
+            of_row = overruled[row.reference]
+            custom = CustomCell(cell.name, row_id, label, column, rank == 0, row.method, row.recipe, of_row)
             yield replace(_repeat_cell(experiment, cell, row), name=name, row=name), custom
+
+
+def _list_overruled(experiment: Experiment, cells: Sequence[DeclaredCell], row: _CustomRow) -> tuple[str, ...]:
+    """Return the settings of a row's method or recipe that the table fixes or ablates."""
+    imposed = {*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed}
+    for cell in cells:
+        if any(fnmatchcase(cell.name, pattern) for pattern in experiment.custom_cells):
+            imposed.update(_repeat_cell(experiment, cell, row).changes)
+    return tuple(dict.fromkeys(setting for setting in row.chosen if setting in imposed))
 
 
 def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> list[_CustomRow]:
@@ -116,24 +127,21 @@ def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> 
 def _describe_method_row(row: _CustomRow, fixed: Sequence[str]) -> _CustomRow:
     method = read_method_settings(Path(row.reference))
     allowed = {key: value for key, value in method.recipe.items() if key not in fixed}
-    overruled = tuple(key for key in method.recipe if key in fixed)
-    return replace(row, method=replace(method, recipe=allowed), recipe=allowed, overruled=overruled)
+    return replace(row, method=replace(method, recipe=allowed), recipe=allowed, chosen=tuple(method.recipe))
 
 
 def _describe_recipe_row(row: _CustomRow, fixed: tuple[str, ...], experiment: Experiment) -> _CustomRow:
-    of_byol: dict[str, Any] = {}
-    for values in read_recipe_files(experiment.recipe or DEFAULT_RECIPE, experiment.where("recipe")).values():
-        of_byol |= values
-    own: dict[str, Any] = {}
-    written: set[str] = set()
-    for name, values in read_recipe_files(row.reference, experiment.where("methods")).items():
-        own |= values
-        if is_file_name(name):
-            written.update(values)
-    differing = {key: value for key, value in own.items() if value != of_byol.get(key) and key != "recipe_version"}
+    of_byol = list_values(_read_recipe(experiment.recipe or DEFAULT_RECIPE, experiment.where("recipe")))
+    own = _read_recipe(row.reference, experiment.where("methods"))
+    own.pop("recipe_version", None)
+    differing = {key: one.value for key, one in own.items() if one.value != of_byol.get(key)}
+    written = [key for key, one in own.items() if one.is_literal]
     allowed = {key: value for key, value in differing.items() if key not in fixed}
-    overruled = tuple(key for key in fixed if key in differing or key in written)
-    return replace(row, recipe=allowed, overruled=overruled, imposed=fixed)
+    return replace(row, recipe=allowed, chosen=(*differing, *written), imposed=fixed)
+
+
+def _read_recipe(name: str, where: str) -> Layer:
+    return overlay(read_layers("recipes", name, where, Scope({name: where}, {})).values())
 
 
 def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) -> DeclaredCell:
@@ -183,20 +191,19 @@ def _ablate_views(ablation: Stated, recipe: Mapping[str, Any], where: str) -> It
     named = recipe.get(VIEWS, _UNCHANGED_VIEWS)
     if str(named).endswith(".py"):
         raise ConfigError(f"{where}: its views are a Python transform, from which no augmentation can be removed")
-    own = {VIEWS: read_views(named, where).data if isinstance(named, str) else named}
-    own |= {name: value for name, value in recipe.items() if name.startswith(f"{VIEWS}.")}
-    settings = dict(flatten_settings(own))
+    settings = read_views(named, where) if isinstance(named, str) else {}
+    settings |= {name: value for name, value in flatten_mapping(recipe) if name.startswith(f"{VIEWS}.")}
     if any(value for name, value in settings.items() if name.endswith(".operations")):
         raise ConfigError(f"{where}: its views use RandAugment, from which no single augmentation can be removed")
-    further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{VIEWS}.further."))
-    before = read_views(_UNCHANGED_VIEWS).data
-    after = read_views(ablation.value, ablation.where).data
-    views = ["second"] if before["first"] == after["first"] else ["first", "second"]
-    for setting in before["second"]:
-        if all(before[view][setting] == after[view][setting] for view in views):
+    further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{FURTHER_VIEWS}."))
+    before = read_views(_UNCHANGED_VIEWS)
+    after = read_views(ablation.value, ablation.where)
+    changes_both = any(before.get(first) != after.get(first) for first, _ in OF_BOTH_VIEWS.values())
+    for first, second in OF_BOTH_VIEWS.values():
+        if (before.get(first), before.get(second)) == (after.get(first), after.get(second)):
             continue
-        for view in views:
-            yield f"{VIEWS}.{view}.{setting}", after[view][setting]
-        if "first" in views:
+        yield second, after[second]
+        if changes_both:
+            yield first, after[first]
             for group in further:
-                yield f"{group}.{setting}", after["first"][setting]
+                yield f"{group}.{first.rpartition('.')[2]}", after[first]

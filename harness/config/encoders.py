@@ -12,14 +12,15 @@ import json
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 import yaml
 
-from harness.config.cells import BEFORE_PREFIX, UNTRAINED_CELL, DeclaredCell, Layer
+from harness.config.cells import BEFORE_PREFIX, UNTRAINED_CELL, DeclaredCell
 from harness.config.experiment import Experiment
-from harness.config.layered_config import LayeredConfig
+from harness.config.layers import Layer, list_values
 from harness.config.names import (
     IMPORT_PREFIX,
     experiment_file_names,
@@ -34,14 +35,13 @@ from harness.core.files import create_json_once, make_folder, write_user_file
 from harness.core.paths import prepare_imported_folder
 from harness.core.text import escape_controls
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX, ImportedEncoderSpec
-from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NAMES
+from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.specs.run_key import run_key, to_json_value
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
 ENCODER = "model.encoder"
 WEIGHTS = "model.weights"
 DEFINITION = "model.definition"
-CALIBRATE_NORMS = "model.calibrate_norms"
 
 
 @dataclass(frozen=True)
@@ -180,41 +180,33 @@ def _claim_path(name: str) -> Path:
     return unnamed_encoders_folder() / "names" / f"{name}.json"
 
 
-def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
-    """Enable `model.calibrate_norms` unless the recipe sets it.
+def describe_backbone(settings: Layer, named: Layer) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the defaults that `model.weights` brings, and the settings that it or `model.encoder` determines.
 
-    The default of the spec's field must stay False, because existing run keys depend on it. Without pretrained weights,
-    the canonical spec drops this setting.
+    Raise ConfigError if one of the values `named` contradicts them.
     """
-    if config.has(ENCODER) and not config.has(CALIBRATE_NORMS):
-        config.add(CALIBRATE_NORMS, True)
-    return config
-
-
-def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
-    """Replace references to a backbone by its spec. `changes` are the values that the cell sets explicitly."""
-    if not (config.has(ENCODER) and config.has(WEIGHTS)):  # validation reports this later
-        return config
-    reference = config.get(ENCODER)
-    weights = config.get(WEIGHTS)
-    if weights is None and reference in ENCODER_NAMES:
-        return config
-    config = config.copy()
-    for name, usual in BACKBONE_INITIALISATION.items():  # recipes and profiles set these for the built-in ResNets
-        if f"model.{name}" not in changes:
-            config.set(f"model.{name}", usual, config.where(ENCODER))
-    if weights is not None:
-        where = config.where(WEIGHTS)
-        imported = read_description(str(weights), where).spec
-        config.set(WEIGHTS, to_json_value(imported), where)
-        _imply_architecture(config, changes, imported, str(weights), where)
-    elif (named := _read_named_import(reference)) is not None:
-        where = config.where(ENCODER)
-        config.set(DEFINITION, to_json_value(named), where)
-        _imply_architecture(config, changes, named, str(reference), where)
-    elif isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # the tag after the dot selects weights
-        config.set(ENCODER, reference.partition(".")[0], config.where(ENCODER))
-    return config
+    values = list_values(settings)
+    defaults: dict[str, Any] = {"model.calibrate_norms": True}  # the field's default is False, as run keys require
+    if values.get(WEIGHTS) is not None:
+        reference = values[WEIGHTS]
+        imported = read_description(str(reference), settings[WEIGHTS].where).spec
+        defaults |= {f"data.{name}": value for name, value in asdict(imported.style).items()}
+        implied = {WEIGHTS: to_json_value(imported)}
+    elif definition := _read_named_import(reference := values.get(ENCODER)):
+        imported = definition
+        implied = {DEFINITION: to_json_value(imported)}
+    elif str(reference).startswith(TIMM_PREFIX):  # the tag after the dot selects weights
+        return defaults, {ENCODER: str(reference).partition(".")[0]}
+    else:
+        return defaults, {}
+    architecture: dict[str, object] = {ENCODER: imported.encoder, "model.width": imported.width}
+    if imported.has_feature_maps:
+        architecture["model.norm"] = imported.norm
+    for name, value in architecture.items():
+        if name in named and not _agrees(named[name].value, value, imported):
+            problem = f"{named[name].value} does not fit {reference}, whose {name.partition('.')[2]} is {value}"
+            raise ConfigError(f"{named[name].where}: {name}: {problem}", f"leave it out, or set it to {value}")
+    return defaults, implied | architecture
 
 
 def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
@@ -242,29 +234,13 @@ def list_varied_weights(
     return list(before.values())
 
 
-def _imply_architecture(
-    config: LayeredConfig,
-    changes: Layer,
-    imported: ImportedEncoderSpec,
-    reference: str,
-    where: str,
-) -> None:
-    """Set the recipe's architecture from an imported encoder. Raise ConfigError if the cell contradicts it."""
-    implied: dict[str, object] = {ENCODER: imported.encoder, "model.width": imported.width}
-    if imported.has_feature_maps:
-        implied["model.norm"] = imported.norm
-    for name, value in implied.items():
-        if name in changes and not _agrees(changes[name].value, value, imported):
-            problem = f"{changes[name].value} does not fit {reference}, whose {name.partition('.')[2]} is {value}"
-            raise ConfigError(f"{changes[name].where}: {name}: {problem}", f"leave out {name}")
-        config.set(name, value, where)
-
-
 def _read_named_import(reference: object) -> ImportedEncoderSpec | None:
     """Return the imported encoder that a value of `model.encoder` refers to, or None."""
+    if reference in ENCODER_NAMES:
+        return None
     name = str(reference).removeprefix(IMPORT_PREFIX)
     is_described = name.endswith(".yaml") or name in experiment_file_names("imported")
-    return read_description(name).spec if reference not in ENCODER_NAMES and is_described else None
+    return read_description(name).spec if is_described else None
 
 
 def _agrees(named: object, implied: object, imported: ImportedEncoderSpec) -> bool:

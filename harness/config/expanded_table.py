@@ -349,6 +349,8 @@ def describe_unapplied_settings(expansion: ExpandedTable) -> list[str]:
     cells = [cell for cell in trained.values() if not cell.repeats]
     sentences = []
     for setting in dict.fromkeys(name for cell in cells for name in cell.unapplied):
+        if setting.startswith(EVALUATION_PREFIX):  # it is meant for another column
+            continue
         applying_rows = {cell.row for cell in cells if setting not in cell.unapplied}
         names = []
         for cell in cells:

@@ -116,7 +116,8 @@ def read_row_values(
 def _label_varied_values(
     experiment: Experiment, cell: DeclaredCell, used: Mapping[str, Any]
 ) -> dict[str, SettingLabel]:
-    overrides = {name: value for name, value in cell.combination.items() if name in cell.overrides}
+    applied = cell.overrides.keys() - cell.unapplied
+    overrides = {name: value for name, value in cell.combination.items() if name in applied}
     values = {}
     for name in experiment.varied:
         value = None if name in cell.unapplied else used.get(name)
@@ -191,8 +192,6 @@ def name_cells(
 
 def _name_cell_before_training(experiment: Experiment, cell: DeclaredCell) -> str:
     weights = cell.find_value(WEIGHTS)
-    if weights is None and WEIGHTS in cell.written and WEIGHTS not in cell.changes | cell.overrides:
-        weights = cell.written[WEIGHTS].value
     title = f"Before: {read_description(str(weights)).title}" if weights else UNTRAINED_TITLE
     return experiment.labels.get(cell.main_cell, title)
 

@@ -1,257 +1,330 @@
-"""Resolve the settings of a cell to its specs.
+"""Resolve a cell to its specs.
 
-Built-in recipes, methods and cells give values at the paper's scale, which the profile scales down. Overrides and
-values in a custom recipe, evaluation or views file are used as written. Dependent values are derived last.
+The values at the paper's scale are merged first, then the profile's replacements for them, and last the literal
+values. The result is converted to a spec, whose canonical form resets every setting that does not apply.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, fields, replace
-from typing import NamedTuple
+from functools import cache
+from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 
-from harness.config.cells import Layer, Stated
-from harness.config.encoders import resolve_backbone
-from harness.config.layered_config import LayeredConfig, with_derived_settings
-from harness.config.layers import BATCH_SIZE, BN_BATCH_SIZE, IMAGE_SIZE, Layers, read_kind
+from harness.config.cells import DeclaredCell
+from harness.config.encoders import describe_backbone, read_description
+from harness.config.experiment import NO_EVALUATION, Experiment
+from harness.config.layers import DATASET, IMAGE_SIZE, Layer, Stated, list_values, merge, nest_values
 from harness.config.names import experiment_file_names, read_with_bases
-from harness.config.profile import (
-    Profile,
-    Rule,
-    adapt_probe_rules,
-    adapt_rules,
-    apply_chosen_precision,
-    choose_rules,
-    convert_settings,
-)
-from harness.config.setting_names import ENCODER_SETTINGS, VIEWS_KEYS
+from harness.config.profile import Profile, choose_precision
+from harness.config.scaling import BASE_LR, OPTIMIZER, Scaling, apply_rule, scale_settings
+from harness.config.setting_files import read_kind
+from harness.config.setting_names import EVALUATION_PREFIX, VIEWS, VIEWS_KEYS, suggest_settings
+from harness.config.site_settings import data_folder
+from harness.config.stack import Stack, StackReader, find_spec_class
 from harness.config.training_length import follow_training_length
-from harness.config.views import adopt_transform, list_view_crop, resolve_evaluation_view, resolve_pretraining_views
-from harness.core.errors import ConfigError
-from harness.specs.base import EvaluationConfig
+from harness.core.errors import ConfigError, DataError
+from harness.core.from_dict import StructureError, UnknownKeyError, from_dict
+from harness.specs.base import EncoderSpec
+from harness.specs.custom_method import METHOD_SETTINGS_KEY
+from harness.specs.datasets import dataset_facts, depends_on_folder
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.kinds import find_kinds
+from harness.specs.meanings import list_defaults, list_settings
 from harness.specs.metrics import NAMED_METRICS, validation_name
 from harness.specs.pretraining import ADAMS, PretrainSpec
-from harness.specs.pretraining_checks import check_pretrain
-from harness.specs.run_key import flatten_settings, is_within_any
-from harness.specs.style import PAPER_STYLE, ViewStyle
+from harness.specs.pretraining_checks import check_encoder, check_pretrain
+from harness.specs.run_key import is_within, is_within_any
+from harness.specs.style import ViewStyle
 
-LONGEST_WARMUP = 10 / 40  # as a fraction of the epochs; from the shortest recipe in the reference implementation
+RECIPE_FOR_IMPORTED = "byol_r50_1000ep"  # provides the protocol's image size if a table has no recipe
 ENCODER_IMAGE_SIZE = "encoder"  # an evaluation with this `data.image_size` uses the size of its encoder's pretraining
+_PAPER_SCALE = Profile()
 
 
 class Folded(NamedTuple):
-    """The settings at the paper's scale, the profile's rules for them, and the final settings."""
+    """The values of a run at the paper's scale, what the profile does to them, and the final values."""
 
-    stated: LayeredConfig
-    rules: dict[str, Rule]
-    settings: LayeredConfig
-
-
-def fold_layers(layers: Layers, profile: Profile) -> Folded:
-    """Merge the layers at the paper's scale, scale the result, and merge the values that are used as written."""
-    # Views files are merged first, because the profile scales the values that they inherit from built-in files.
-    literal_views, literal = _separate_named_views(layers.literal)
-    override_views, overrides = _separate_named_views(layers.overrides)
-    stated = _merge(layers.base, layers.own, layers.probe, literal_views, layers.cell, override_views)
-    rules = _choose_rules(layers, stated, profile)
-    settings = _override(convert_settings(stated, layers.base, rules), literal, rules)
-    if layers.table:
-        of_byol = fold_layers(layers.table, profile).settings
-        settings = _merge(settings, {key: Stated(of_byol.get(key), of_byol.where(key)) for key in layers.imposed})
-    if profile.is_chosen:
-        apply_chosen_precision(settings)
-    settings = _override(settings, overrides, rules)
-    of_view = list_view_crop(settings, layers.own | layers.literal | layers.cell | layers.overrides)
-    return Folded(stated, rules, _override(settings, of_view, rules))
+    stack: Stack
+    paper: Layer
+    scaling: Scaling
+    settings: Layer
 
 
-def _separate_named_views(layer: Layer) -> tuple[Layer, Layer]:
-    views = {key: one for key, one in layer.items() if key in VIEWS_KEYS and isinstance(one.value, str)}
-    return views, {key: one for key, one in layer.items() if key not in views}
+class ResolvedRun(NamedTuple):
+    """A run's spec as stated, in canonical form, and after the rules that depend on the number of steps."""
+
+    raw: Any
+    canonical: Any
+    spec: Any
+    folded: Folded
 
 
-def _override(settings: LayeredConfig, values: Layer, rules: dict[str, Rule]) -> LayeredConfig:
-    """Merge values that the profile must not scale, and delete their rules from `rules`."""
-    following = {key: one for key, one in _list_following(settings, values) if key not in values}
-    overridden = following | values
-    for key in list(rules):
-        if is_within_any(key, overridden):
-            del rules[key]
-    return _merge(settings, following, values)
+class ResolvedCell(NamedTuple):
+    """A cell's encoder with seed 0 and its image size, and its runs. The evaluation is not yet bound to the encoder."""
+
+    encoder: EncoderSpec
+    image_size: int
+    pretraining: ResolvedRun | None
+    evaluation: ResolvedRun | None
+
+    @property
+    def specs(self) -> tuple[EncoderSpec, Any]:
+        return self.encoder, self.evaluation and self.evaluation.spec
 
 
-def _list_following(settings: LayeredConfig, overrides: Layer) -> Iterator[tuple[str, Stated]]:
-    """Yield the dependent values that change together with an override. Invalid values are reported later."""
-    values = settings.flatten() if overrides else {}  # for speed: built-in tables have many cells and no overrides
-    batch = overrides.get(BATCH_SIZE)
-    if batch and values.get(BN_BATCH_SIZE) == values.get(BATCH_SIZE):
-        yield BN_BATCH_SIZE, batch
-    if projector := overrides.get("model.projector"):
-        match values.get("model.predictor"), projector.value:
-            case [*hidden, _], [*_, output]:  # predictions and projections have the same dimension
-                yield "model.predictor", Stated([*hidden, output], projector.where)
+class Resolver:
+    """Resolves the cells of one experiment. Most cells share a run with others, which is resolved only once."""
+
+    def __init__(self, experiment: Experiment, profile: Profile) -> None:
+        self.profile = profile
+        self._reader = StackReader(experiment)
+        self._runs: dict[str, ResolvedRun] = {}
+
+    def resolve(self, cell: DeclaredCell) -> ResolvedCell:
+        try:
+            return self._resolve(cell, self.profile)
+        except ConfigError:
+            self.resolve_at_paper_scale(cell)  # if a value is invalid before scaling, name its line, not the rule's
+            raise
+
+    def resolve_at_paper_scale(self, cell: DeclaredCell) -> ResolvedCell:
+        return self._resolve(cell, _PAPER_SCALE)
+
+    def _resolve(self, cell: DeclaredCell, profile: Profile) -> ResolvedCell:
+        if cell.imported:
+            return self._resolve_imported(cell, profile)
+        pretraining = self._resolve_pretraining(cell, profile)
+        spec = encoder = pretraining.spec
+        if cell.untrained:  # initial weights are evaluated with the same protocol as the trained ones
+            encoder = spec.model.weights or _before_training(spec)
+        of_encoder = pretraining.folded.stack.literal
+        evaluation = self._resolve_evaluation(cell, profile, of_encoder, spec.data.image_size, spec.style)
+        return ResolvedCell(encoder, spec.data.image_size, pretraining, evaluation)
+
+    def _resolve_imported(self, cell: DeclaredCell, profile: Profile) -> ResolvedCell:
+        """Evaluate an imported encoder on the dataset of the trained rows, but at its own image size."""
+        described = read_description(cell.imported or "", cell.recipe_where)
+        recipe = self._reader.stack_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
+        of_encoder = {name: one for name, one in recipe.literal.items() if name == DATASET}
+        if profile is _PAPER_SCALE:
+            size = _fold(recipe, profile).settings[IMAGE_SIZE].value
+        else:
+            size = described.image_size
+            of_encoder[IMAGE_SIZE] = Stated(ENCODER_IMAGE_SIZE, cell.recipe_where, is_literal=True)
+            key = EVALUATION_PREFIX + IMAGE_SIZE
+            if key in cell.changes:  # the profile must not shrink the cell's size either
+                cell = replace(cell, changes=cell.changes | {key: cell.changes[key]._replace(is_literal=True)})
+        evaluation = self._resolve_evaluation(cell, profile, of_encoder, size, described.spec.style)
+        return ResolvedCell(described.spec, size, None, evaluation)
+
+    def _resolve_pretraining(self, cell: DeclaredCell, profile: Profile) -> ResolvedRun:
+        imposed: Layer = {}
+        if cell.imposed:  # the profile may have other rules for the row's recipe than for BYOL's
+            byols = replace(cell, recipe=cell.table_recipe, overrides={})
+            byol = _fold(self._reader.stack_pretraining(byols), profile)
+            imposed = {name: byol.settings[name] for name in cell.imposed}
+            cell = replace(cell, changes={name: byol.paper[name] for name in cell.imposed} | cell.changes)
+        key = _identify(cell, "", profile is _PAPER_SCALE, cell.recipe, imposed)
+        if key not in self._runs:
+            stack = self._reader.stack_pretraining(cell)
+            # Literal values may be valid only at the profile's scale, and an untrained cell lacks the values of a grid.
+            is_complete = not (cell.untrained or (profile is _PAPER_SCALE and stack.literal))
+            self._runs[key] = _build_pretraining(_fold(stack, profile, imposed), cell, is_complete)
+        return self._runs[key]
+
+    def _resolve_evaluation(
+        self, cell: DeclaredCell, profile: Profile, of_encoder: Layer, image_size: int, style: ViewStyle
+    ) -> ResolvedRun | None:
+        if cell.evaluation_name == NO_EVALUATION:
+            return None
+        inherited = [of_encoder.get(DATASET), of_encoder.get(IMAGE_SIZE), image_size, style]
+        key = _identify(cell, EVALUATION_PREFIX, profile is _PAPER_SCALE, cell.evaluation_name, inherited)
+        if key not in self._runs:
+            stack = self._reader.stack_evaluation(cell, of_encoder)
+            is_complete = not (profile is _PAPER_SCALE and stack.literal)
+            self._runs[key] = _build_evaluation(_fold(stack, profile), image_size, style, is_complete)
+        return self._runs[key]
 
 
-def build_pretraining(settings: LayeredConfig, layers: Layers, profile: Profile) -> PretrainSpec:
-    """Return a validated pretraining spec that still contains its inactive settings."""
-    named = layers.cell | layers.overrides
-    if named.keys().isdisjoint(ENCODER_SETTINGS):  # otherwise, the user's recipe describes another encoder
-        named = layers.literal | named
-    settings = resolve_backbone(settings, named)
-    settings = with_derived_settings(settings, {"kind": "pretrain", "seed": 0})
-    parts = reversed((*layers.own_parts, *layers.literal_parts))
-    adopt_transform(settings, (layers.overrides, layers.cell, *parts, layers.base_keys))
-    _shorten_warmup(settings, layers, profile)
-    _drop_unused_trust(settings, layers)
-    spec = settings.build(PretrainSpec, check_pretrain)
-    if spec.model.weights is None:
-        return spec
-    _inherit_style(settings, layers, spec.model.weights.style)
-    return settings.build(PretrainSpec, check_pretrain)
+def _identify(cell: DeclaredCell, prefix: str, *others: object) -> str:
+    """Return a text that is equal for cells with the same pretraining, or with the same evaluation."""
+    values = [*cell.changes.items(), *cell.overrides.items()]
+    own = [(name, *one) for name, one in values if name.startswith(EVALUATION_PREFIX) == bool(prefix)]
+    return repr((prefix, own, cell.method, cell.untrained, sorted(cell.left_out), others))
 
 
-def _inherit_style(settings: LayeredConfig, layers: Layers, style: ViewStyle) -> None:
-    """Use the augmentation style and the interpolation of an encoder, unless a file or an option states them."""
-    for name, value in asdict(style).items():
-        key = f"data.{name}"
-        if settings.has(key) and layers.find_last(key) == "base" and key not in layers.base_keys:
-            settings.set(key, value, settings.where(key))
+def _fold(stack: Stack, profile: Profile, imposed: Layer | None = None) -> Folded:
+    """Merge the layers and the profile. `imposed` are final values from a table of the paper."""
+    imposed = imposed or {}
+    for name, one in stack.asked.items():
+        if isinstance(one.value, list) and isinstance((stack.usual | stack.derived).get(name), int | float):
+            example = f"--grid {stack.prefix}{name}={','.join(map(str, one.value))}"
+            problem = f"{stack.prefix}{name}: takes one value, not {one.value}"
+            raise ConfigError(f"{one.where}: {problem}", f"to compare several, use {example}")
+    paper = merge(*map(_drop_literal, stack.layers))
+    scaling = scale_settings(profile, stack, paper, (imposed | stack.literal).get(DATASET))
+    return Folded(stack, paper, scaling, merge(paper, scaling.values, imposed, stack.literal))
 
 
-def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
-    """Return the canonical pretraining spec, with seed 0."""
-    _, rules, settings = fold_layers(layers, profile)
-    spec = build_pretraining(settings, layers, profile).canonical()
-
-    # these conversions need the final number of steps
-    following = {key: rule.conversion for key, rule in rules.items() if rule.conversion.follows_length}
-    if not following:
-        return spec
-    unchanged = replace(layers, own_parts=(), literal_parts=(), cell={}, overrides={}, table=None)
-    usual = fold_layers(unchanged, profile.select("optimizer.base_lr"))
-    return follow_training_length(spec, following, layers.base, usual.settings.get("optimizer.base_lr"))
+def _drop_literal(layer: Layer) -> Layer:
+    return {name: one for name, one in layer.items() if not one.is_literal}
 
 
-def resolve_evaluation(
-    layers: Layers, profile: Profile, encoder_size: int, keeps_size: bool, encoder_style: ViewStyle = PAPER_STYLE
-) -> EvaluationConfig:
-    """Return an evaluation config that is not yet bound to an encoder.
+def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) -> ResolvedRun:
+    """Return the spec with seed 0. Unless `is_complete`, its training settings may contradict each other."""
+    stack = folded.stack
+    named = {name: one for name, one in stack.asked.items() if one.is_literal or name in stack.of_cell}
+    with _locate_mistakes(folded):
+        defaults, implied = describe_backbone(folded.settings, named)
+        values = defaults | list_values(folded.settings) | implied | _adopt_normalisation(folded.settings, named)
+        for name, default in (cell.method.settings if cell.method else {}).items():
+            key = f"{METHOD_SETTINGS_KEY}.{name}"
+            values[key] = from_dict(type(default), values[key], key)
+        raw = _convert(PretrainSpec, values, {"kind": "pretrain", "seed": 0})
+        spec = canonical = raw.canonical()
+        if is_complete:
+            check_pretrain(spec)
+            _check_learning_rate(stack)
+        elif cell.untrained:
+            check_encoder(spec)
 
-    Args:
-        layers: the settings of the evaluation.
-        profile: the profile that scales the evaluation down.
-        encoder_size: the image size at which the encoder was trained, in pixels.
-        keeps_size: whether `encoder_size` overrides the evaluation and the profile, as for an imported encoder.
-        encoder_style: the augmentation style and interpolation with which the encoder was trained.
-
-    """
-    stated, _, settings = fold_layers(layers, profile)
-    if keeps_size and settings.has(IMAGE_SIZE):
-        layer = layers.find_last(IMAGE_SIZE)
-        if layer not in ("literal", "overrides"):
-            size = ENCODER_IMAGE_SIZE if layer == "base" else stated.get(IMAGE_SIZE)
-            settings.set(IMAGE_SIZE, size, settings.where(IMAGE_SIZE))
-    return build_evaluation(settings, layers, encoder_size, encoder_style).canonical()
-
-
-def build_evaluation(
-    settings: LayeredConfig, layers: Layers, encoder_size: int, encoder_style: ViewStyle
-) -> EvaluationConfig:
-    """Return a validated evaluation config that still contains its inactive settings."""
-    config_class = find_kinds()[layers.kind]
-    names = {setting.name for setting in fields(config_class)}  # type: ignore[arg-type]  # a dataclass
-    placeholders = {name: value for name, value in {"seed": 0, "subject": ""}.items() if name in names}
-    settings = with_derived_settings(settings, placeholders)
-    if settings.has(IMAGE_SIZE) and settings.get(IMAGE_SIZE) == ENCODER_IMAGE_SIZE:
-        settings.set(IMAGE_SIZE, encoder_size, settings.where(IMAGE_SIZE))
-    _inherit_style(settings, layers, encoder_style)
-    config = settings.build(config_class, config_class.check)
-    _check_evaluation_name(config.evaluation, settings)
-    return config
+    rules = folded.scaling.rules
+    of_length = {name: rule for name, rule in list_values(rules).items() if rule.follows_length}
+    of_length = {name: rule for name, rule in of_length.items() if name not in stack.literal}
+    if of_length:
+        base_lr = stack.usual[BASE_LR]
+        if BASE_LR in rules and not rules[BASE_LR].value.follows_length:
+            base_lr = apply_rule(BASE_LR, base_lr, base_lr, rules[BASE_LR])
+        spec = follow_training_length(spec, of_length, stack.usual, base_lr)
+    return ResolvedRun(raw, canonical, spec, folded)
 
 
-def _check_evaluation_name(name: str, settings: LayeredConfig) -> None:
-    """Raise ConfigError unless the name can be the first part of metric names, such as `knn.valid.top1`."""
+def _adopt_normalisation(settings: Layer, named: Layer) -> dict[str, Any]:
+    """Return the MEAN and STD of a custom transform, which the values `named` must not contradict."""
+    declared = {}
+    for name in ("mean", "std"):
+        if of_transform := settings.get(f"{VIEWS}.transform.{name}"):
+            key = f"data.{name}"
+            declared[key] = of_transform.value
+            if key in named and named[key].value != of_transform.value:
+                raise StructureError(key, "differs from MEAN and STD in the transform's file; declare them only there")
+    return declared
+
+
+def _build_evaluation(folded: Folded, image_size: int, style: ViewStyle, is_complete: bool) -> ResolvedRun:
+    """Return an evaluation for an encoder that was trained with this image size and augmentation style."""
+    config_class = find_spec_class(folded.stack.kind)
+    of_style = {f"data.{name}": value for name, value in asdict(style).items()}
+    values = {name: value for name, value in of_style.items() if name in folded.stack.usual}
+    values |= list_values(folded.settings)
+    if values.get(IMAGE_SIZE) == ENCODER_IMAGE_SIZE:
+        values[IMAGE_SIZE] = image_size
+    for name in _list_choices(config_class):
+        if isinstance(values.get(name), int | float):
+            values[name] = [values[name]]
+    declared = {setting.name for setting in fields(config_class)}
+    placeholders = {name: value for name, value in {"seed": 0, "subject": ""}.items() if name in declared}
+    with _locate_mistakes(folded):
+        raw = _convert(config_class, values, placeholders)
+        if is_complete:
+            raw.check()
+        _check_evaluation_name(raw.evaluation)
+    config = raw.canonical()
+    return ResolvedRun(raw, config, config, folded)
+
+
+@cache
+def _list_choices(config_class: type) -> list[str]:
+    """Return the settings of which an evaluation tries several values, such as its learning rates."""
+    names = []
+    for name, hint in get_type_hints(config_class).items():
+        if any(get_origin(option) is tuple for option in (hint, *get_args(hint))):
+            names.append(name)
+    return names
+
+
+def _convert(cls: type, stated: Mapping[str, Any], determined: Mapping[str, Any]) -> Any:
+    """Convert flat values to a spec. No file may state the values `determined`, or the properties of the dataset."""
+    values = list_defaults(cls) | {name: stated[name] for name in stated if not (name in VIEWS_KEYS and stated[name])}
+    if values.get("precision") == "bfloat16":
+        values["precision"] = choose_precision()
+    if DATASET in values:
+        dataset = str(values[DATASET])
+        try:  # looking up the folder for every spec would make planning 10 % slower
+            facts = dataset_facts(dataset, data_folder() if depends_on_folder(dataset) else None)
+        except DataError as error:
+            raise StructureError(DATASET, str(error)) from None
+        determined = {**determined, **{f"data.{name}": value for name, value in facts.spec_fields().items()}}
+    if named := determined.keys() & stated.keys():
+        raise StructureError(min(named), "cannot be set here; it is determined by the dataset or the table")
+    return from_dict(cls, nest_values({**determined, **values}))
+
+
+@contextmanager
+def _locate_mistakes(folded: Folded) -> Iterator[None]:
+    """Name the origin of an invalid value. If two values conflict, name the last one and any that is literal."""
+    try:
+        yield
+    except StructureError as error:
+        settings = folded.settings
+        prefix = folded.stack.prefix
+        key = error.key
+        problem = error.problem
+        if isinstance(error, UnknownKeyError):
+            known = [prefix + name for name in list_settings(find_spec_class(folded.stack.kind))]
+            problem = f"unknown key '{key.rpartition('.')[2]}'; {suggest_settings(key, known)}"
+        suspects = key, error.conflicts_with
+        causes = [name for name in settings if is_within_any(name, suspects) or name == key.partition("[")[0]]
+        if not causes:  # the value is missing, so name its section
+            neighbours = [name for name in settings if name.startswith(key.rpartition(".")[0])]
+            causes = [*neighbours, *settings][:1]
+        if is_within(causes[-1], key):
+            key = causes[-1]
+        blamed = [name for name in causes if settings[name].is_literal or name == causes[-1]]
+        where = " and ".join(dict.fromkeys(settings[name].where for name in blamed))
+        raise ConfigError(f"{where}: {prefix}{key}: {problem}") from None
+
+
+def _check_evaluation_name(name: str) -> None:
+    """Raise StructureError unless the name can be the first part of metric names, such as `knn.valid.top1`."""
     if "." in name:
         problem = f"'{name}' is the prefix of metric names, so it cannot contain a dot"
-        raise settings.error("evaluation", f"{problem}; write {name.replace('.', '_')}")
+        raise StructureError("evaluation", f"{problem}; write {name.replace('.', '_')}")
     if name == "pretrain":
-        raise settings.error("evaluation", "'pretrain' is reserved for the metrics of pretraining; choose another name")
+        raise StructureError("evaluation", "'pretrain' is reserved for the metrics of pretraining; choose another name")
 
 
-def _merge(settings: LayeredConfig, *layers: Layer) -> LayeredConfig:
-    merged = settings.copy()
-    for layer in layers:
-        for key, stated in layer.items():
-            merged.set(key, stated.value, stated.where)
-            if key == "data.views":
-                resolve_pretraining_views(merged)
-            elif key == "data.view":
-                resolve_evaluation_view(merged)
-    return merged
-
-
-def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> dict[str, Rule]:
-    """Return the profile's rule for each setting that it scales."""
-    if layers.is_complete:
-        return {}
-    rules = profile.list_rules(layers.kind, layers.name, stated)
-    own = {key: one for key, one in layers.own.items() if key not in layers.probe and key not in layers.cell}
-    named = layers.own | layers.literal | layers.cell | layers.overrides
-    rules = adapt_rules(rules, own, named, stated, layers.base, layers.name)
-    if "optimizer.base_lr" in layers.literal:  # scaling the trust coefficient would change the user's step size
-        rules.pop("optimizer.trust_coefficient", None)
-    rules = adapt_probe_rules(rules, {key: one for key, one in layers.probe.items() if key not in layers.cell})
-    return choose_rules(rules, stated, "recipe" if layers.kind == "pretrain" else "evaluation")
-
-
-def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -> None:
-    """Shorten an inherited warm-up if the user or the profile has reduced the number of epochs."""
-    epochs_key = "schedule.epochs"
-    warmup_key = "schedule.warmup_epochs"
-    if not (settings.has(epochs_key) and settings.has(warmup_key)):
-        return  # validation reports this later
-    epochs = settings.get(epochs_key)
-    warmup = settings.get(warmup_key)
-    if not (isinstance(epochs, int) and isinstance(warmup, int) and epochs > 0):
-        return
-    of_epochs = layers.find_last(epochs_key)
-    of_warmup = layers.find_last(warmup_key)
-    if of_warmup != "base" and of_warmup in ("overrides", of_epochs):
-        return
-    if of_warmup == "literal" and (warmup <= epochs or of_epochs not in ("cell", "overrides")):
-        return
-    is_too_long = warmup > epochs and (of_epochs != "base" or profile.is_chosen)
-    if of_epochs in ("overrides", "literal", "own") or is_too_long:
-        settings.set(warmup_key, min(warmup, int(LONGEST_WARMUP * epochs)), settings.where(warmup_key))
-
-
-def _drop_unused_trust(settings: LayeredConfig, layers: Layers) -> None:
-    """Remove the LARS trust coefficient if a later layer selects a different optimizer."""
-    order = ("base", "own", "literal", "cell", "overrides")
-    name_key = "optimizer.name"
-    trust_key = "optimizer.trust_coefficient"
-    changes = replace(layers, is_complete=False)  # a method also takes precedence over a standalone recipe
-    is_chosen_later = order.index(changes.find_last(name_key)) > order.index(changes.find_last(trust_key))
-    if is_chosen_later and settings.has(trust_key) and settings.get(name_key) != "lars":
-        settings.set(trust_key, None, settings.where(name_key))
-
-
-def check_learning_rate(layers: Layers) -> None:
+def _check_learning_rate(stack: Stack) -> None:
     """Raise ConfigError if the optimizer was changed but the learning rate was not."""
-    optimizer = Stated(layers.base.get("optimizer.name"), layers.base.where("optimizer.name"))
-    rated = optimizer.value
-    for layer in (*layers.own_parts, *layers.literal_parts, layers.cell, layers.overrides):
-        stated: Layer = {}
-        for key, one in layer.items():  # a key may set a whole section
-            stated |= {name: Stated(value, one.where) for name, value in flatten_settings({key: one.value})}
-        optimizer = stated.get("optimizer.name", optimizer)
-        if "optimizer.base_lr" in stated:
-            rated = optimizer.value
-    if rated != optimizer.value and not (rated in ADAMS and optimizer.value in ADAMS):
-        problem = f"optimizer.name: {optimizer.value} would use a learning rate meant for {rated}"
-        raise ConfigError(f"{optimizer.where}: {problem}", "set optimizer.base_lr as well")
+    optimizer = rated = Stated(None, "")
+    for layer in stack.layers:
+        optimizer = layer.get(OPTIMIZER, optimizer)
+        if BASE_LR in layer:
+            rated = optimizer
+    if BASE_LR in stack.literal and not rated.is_literal:  # the user chose it for whichever optimizer is used
+        return
+    if rated.value != optimizer.value and not (rated.value in ADAMS and optimizer.value in ADAMS):
+        problem = f"{OPTIMIZER}: {optimizer.value} would use a learning rate meant for {rated.value}"
+        raise ConfigError(f"{optimizer.where}: {problem}", f"set {BASE_LR} as well")
+
+
+def _before_training(spec: PretrainSpec) -> UntrainedEncoderSpec:
+    encoder, width, norm = spec.architecture
+    mean, std = spec.normalisation
+    untrained = UntrainedEncoderSpec(
+        kind="random",
+        encoder=encoder,
+        width=width,
+        norm=norm,
+        seed=0,
+        backbone=spec.describe_backbone(),
+        init=spec.model.init,
+        mean=mean,
+        std=std,
+    )
+    return untrained.canonical()
 
 
 def list_metric_names() -> list[str]:
@@ -259,7 +332,7 @@ def list_metric_names() -> list[str]:
     names = [metric.name for metric in NAMED_METRICS]
     for file in experiment_file_names("evaluations"):
         *_, root = read_with_bases("evaluations", file).values()
-        config = find_kinds()[read_kind(root)]
+        config = find_kinds()[read_kind(file)]
         for metric in config.metrics:
             name = f"{root.data.get('evaluation')}.{metric.name}"
             names.append(name)

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness.config.cells import DeclaredCell
-from harness.config.expanded_table import ExpandedTable, describe_training
+from harness.config.expanded_table import ExpandedTable, describe_training, describe_unapplied_settings
 from harness.config.labels import title_dataset, title_row
-from harness.config.names import experiment_file_names, is_file_name
-from harness.config.setting_names import VIEWS
+from harness.config.names import is_file_name
+from harness.config.setting_names import FURTHER_VIEWS, VIEWS
 from harness.config.views import read_views
 from harness.core.text import escape_controls, join_words, pluralize
 
@@ -21,6 +21,7 @@ def list_scale_notices(expansion: ExpandedTable) -> list[str]:
     notices = [
         *_describe_unscaled(expansion),
         *_describe_overruled(expansion),
+        *describe_unapplied_settings(expansion),
         *_describe_merged_cells(expansion),
         *_describe_dropped_crops(expansion),
         *describe_unequal_lengths(expansion),
@@ -41,8 +42,9 @@ def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
             f"it trains {spec.model.encoder} at {spec.data.image_size} px for {length}. "
             "Built-in evaluations are still scaled down."
         )
-        if cell.method and cell.method.recipe:
-            yield f"The recipe of {cell.method.name} overrides {join_words(cell.method.recipe)} in {file}."
+        literal = [name for name, one in cell.asked.items() if one.is_literal and name not in cell.overrides]
+        if cell.method and (replaced := [name for name in cell.method.recipe if name in literal]):
+            yield f"{file} overrides {join_words(replaced)} in the recipe of {cell.method.name}."
 
 
 def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
@@ -72,7 +74,7 @@ def _describe_dropped_crops(expansion: ExpandedTable) -> Iterator[str]:
         if not (spec and cell.method and VIEWS in cell.overrides):
             continue
         preset = cell.method.recipe.get(VIEWS)
-        if preset not in experiment_file_names("views") or not read_views(preset).data.get("further"):
+        if not (isinstance(preset, str) and any(name.startswith(FURTHER_VIEWS) for name in read_views(preset))):
             continue
         if len(spec.data.views.with_sizes(spec.data.image_size)) == 2:
             chosen = Path(str(cell.find_value(VIEWS))).name

@@ -2,58 +2,72 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-from harness.config.names import read_with_bases
+from harness.config.layers import Layer, Stated, flatten_mapping, spell_out
+from harness.config.names import FileKind, is_file_name, read_with_bases
 from harness.config.setting_names import (
     ENCODER_SETTINGS,
     EVALUATION_PREFIX,
     VIEWS,
-    VIEWS_KEYS,
     NameResolver,
     Scope,
     find_settings,
+    read_value,
+    resolve_name,
     split_views,
 )
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, from_dict
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import display_path
+from harness.specs.kinds import find_kinds
 from harness.specs.method_file import PROBE_PREFIX, MethodFile, read_method
 from harness.specs.run_key import is_within
-from harness.specs.views import FurtherViews
 
+_PREFIXES = {"recipes": "", "evaluations": EVALUATION_PREFIX, "views": f"{VIEWS}."}  # implied before each name
 _IDENTITY_KEYS = ("recipe_version", "kind", "evaluation", "evaluation_version")  # not settings, so no aliases
 _EXPERIMENT_KEYS = ("evaluate", "methods", "cells", "set", "grid", "paired", "search", "seeds")
 # the table determines the images and the loss of a linear probe
 _PROBE_SETTINGS = ("optimizer", "learning_rates", "weight_decay", "epochs", "batch_size")
 
 
-class FileSettings(NamedTuple):
-    """The values of one file by their full dotted names, and the file and line of each."""
+def read_layers(kind: FileKind, name: str, where: str, scope: Scope) -> dict[str, Layer]:
+    """Return a layer for each file in a chain of `extends`, root first. An evaluation's settings have no prefix."""
+    layers = {}
+    for reference, document in reversed(read_with_bases(kind, name, where).items()):
+        if kind == "recipes":
+            _check_recipe_keys(document)
+        layer = _read_layer(document, scope, _PREFIXES[kind], is_literal=is_file_name(reference))
+        layers[reference] = spell_out({name.removeprefix(EVALUATION_PREFIX): one for name, one in layer.items()})
+    return layers
 
-    values: dict[str, Any]
-    places: dict[str, str]
+
+def _read_layer(document: YamlDocument, scope: Scope, prefix: str, is_literal: bool) -> Layer:
+    layer = {}
+    for word, value in flatten_mapping(document.data):
+        if word == "extends":
+            continue
+        where = document.where(word)
+        name = word if word in _IDENTITY_KEYS else resolve_name(prefix + word, scope, where)
+        if name in layer:
+            raise document.error(word, f"sets {name} a second time; name each setting once")
+        layer[name] = Stated(value if word in _IDENTITY_KEYS else read_value(name, value), where, is_literal)
+    return layer
 
 
-def read_settings(document: YamlDocument, scope: Scope, prefix: str = "") -> FileSettings:
-    """Return a file's values, ignoring `extends`. `prefix`, such as `evaluate.`, is implied before each name."""
-    values: dict[str, Any] = {}
-    for word, value in _list_values(document.data):
-        if word in values:  # once with dots, and once inside its section
-            raise document.error(word, "is set a second time; name each setting once")
-        values[word] = value
-    if not prefix:
-        _check_recipe_keys(document)
-    values.pop("extends", None)
-    resolver = NameResolver(scope, {word: document.where(word) for word in values})
-    identity = {key: values.pop(key) for key in _IDENTITY_KEYS if key in values}
-    resolved = identity | resolver.resolve_settings(values, prefix=prefix)
-    places = {name: resolver.origins[name] for name in resolved}
-    return FileSettings(arrange_views(resolved, prefix), arrange_views(places, prefix))
+def read_kind(evaluation: str, where: str | None = None) -> str:
+    """Return the kind of an evaluation, which the root of its chain of `extends` states."""
+    *_, root = read_with_bases("evaluations", evaluation, where).values()
+    if "kind" not in root.data:
+        raise root.error("kind", "is missing")
+    kind = root.data["kind"]
+    if not isinstance(kind, str) or kind not in find_kinds():
+        raise root.error("kind", unknown_name_message(kind, find_kinds(), "kind of evaluation"))
+    return kind
 
 
 def _check_recipe_keys(recipe: YamlDocument) -> None:
@@ -65,54 +79,6 @@ def _check_recipe_keys(recipe: YamlDocument) -> None:
             raise recipe.error(key, f"a recipe has only the settings of one pretraining run; {remedy}")
     if isinstance(method := recipe.data.get("method"), str):
         raise recipe.error("method", f"leave it out, and name the method in the command: `harness run {method} {file}`")
-
-
-def _list_values(data: Mapping[str, Any], section: str = "") -> Iterator[tuple[str, Any]]:
-    for name, value in data.items():
-        key = f"{section}{name}"
-        if isinstance(value, Mapping) and not _replaces_mapping(key, value):
-            yield from _list_values(value, f"{key}.")
-        else:
-            yield key, value
-
-
-def _replaces_mapping(key: str, value: Mapping[str, Any]) -> bool:
-    """Return whether a mapping in a recipe is the whole value of a setting, rather than a change of some entries."""
-    if key != f"{VIEWS}.further":
-        return key.endswith("arguments") and not value
-    try:
-        from_dict(dict[str, FurtherViews], value, bounded=False)
-    except StructureError:
-        return False
-    return True
-
-
-def arrange_views(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Expand settings to both views, and put individual augmentations last, so that they override a views file."""
-    split = split_views(values, prefix)
-    inside_views = tuple(f"{key}." for key in VIEWS_KEYS)
-    return {key: split[key] for key in sorted(split, key=lambda key: key.startswith(inside_views))}
-
-
-def nest_settings(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert dotted names to nested mappings. A key inside a section overrides the section's earlier value."""
-    nested: dict[str, Any] = {}
-    for key, value in values.items():
-        *sections, last = key.split(".")
-        target = nested
-        for section in sections:
-            inner = target.get(section)
-            target[section] = dict(inner) if isinstance(inner, Mapping) else {}
-            target = target[section]
-        target[last] = value
-    return nested
-
-
-def read_recipe_files(name: str, where: str) -> dict[str, dict[str, Any]]:
-    """Return the values of each file in a recipe's `extends` chain, by name. The root file comes first."""
-    documents = read_with_bases("recipes", name, where)
-    scope = Scope(dict.fromkeys(documents, where), {})
-    return {reference: read_settings(documents[reference], scope).values for reference in reversed(documents)}
 
 
 def map_encoders(data: Mapping[str, Any], convert: Callable[[str, str], str], section: str = "") -> dict[str, Any]:
@@ -139,7 +105,7 @@ def read_method_settings(path: Path) -> MethodFile:
     method = read_method(path)
     where = f"{method.where}: recipe"
     resolver = NameResolver(Scope({}, {}, methods=[method], kinds=["linear"]), {"": where})
-    recipe = arrange_views(resolver.resolve_settings(method.recipe))
+    recipe = split_views(resolver.resolve_settings(method.recipe))
     for key in recipe:
         if key.startswith(EVALUATION_PREFIX):
             raise ConfigError(f"{where}: {key}: the settings of a method's probe start with `{PROBE_PREFIX}`")

@@ -31,6 +31,7 @@ from harness.specs.views import ViewSpec
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 VIEWS = "data.views"
+FURTHER_VIEWS = f"{VIEWS}.further"
 EVALUATION_VIEW = "data.view"
 VIEWS_KEYS = (VIEWS, EVALUATION_VIEW)  # their value can name a views file
 ENCODER_SETTINGS = ("model.encoder", "model.weights")
@@ -55,7 +56,7 @@ SYNONYMS = {
 }
 _SECTIONS = ("data", "model", "objective", "optimizer", "schedule")
 _FOREIGN_SECTIONS = (f"{METHOD_SETTINGS_KEY}.", "model.arguments.")  # a custom method or timm names these settings
-_OPEN_SECTIONS = (*_FOREIGN_SECTIONS, f"{VIEWS}.further.")  # these settings differ between recipes
+OPEN_SECTIONS = (*_FOREIGN_SECTIONS, f"{FURTHER_VIEWS}.")  # these settings differ between recipes
 # how Lightning and timm spell the values of `precision`
 _PRECISIONS = {
     "bf16": "bfloat16",
@@ -90,10 +91,10 @@ class Scope:
     @cached_property
     def pretraining_names(self) -> list[str]:
         """Return the settings that at least one of the pretraining runs can change."""
-        names = [name for name, _ in self.overrides if name.startswith(_OPEN_SECTIONS)]
+        names = [name for name, _ in self.overrides if name.startswith(OPEN_SECTIONS)]
         for values, fixed in self._recipes:
             names += [name for name in list_pretraining_names() if name not in fixed]
-            names += [name for name in values if name.startswith(_OPEN_SECTIONS)]
+            names += [name for name in values if name.startswith(OPEN_SECTIONS)]
         return list(dict.fromkeys(names))
 
     @cached_property
@@ -158,15 +159,11 @@ def _list_evaluation_names(kind: str) -> tuple[str, ...]:
     return tuple(EVALUATION_PREFIX + name for name in list_settings(find_kinds()[kind]))
 
 
-def split_views(values: Mapping[str, T], prefix: str = "") -> dict[str, T]:
-    """Apply an augmentation setting without a view to both main views, unless a view has its own value.
-
-    `prefix` is implied before each name.
-    """
+def split_views(values: Mapping[str, T]) -> dict[str, T]:
+    """Apply an augmentation setting without a view to both main views, unless a view has its own value."""
     split = {}
     for key, value in values.items():
-        for full_name in OF_BOTH_VIEWS.get(prefix + key, (prefix + key,)):
-            name = full_name.removeprefix(prefix)
+        for name in OF_BOTH_VIEWS.get(key, (key,)):
             split[name] = values.get(name, value)
     return split
 
@@ -179,8 +176,10 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
     """
     if word == "recipe_version":  # not a setting, but a cell can increase it to get new run keys
         return word
-    if word.startswith(f"{VIEWS}.further."):  # the names of these groups differ between files
-        return word
+    for section in OPEN_SECTIONS:  # such as `arguments.depth` or `further.local.count`
+        start, name, rest = word.partition(section.split(".")[-2] + ".")
+        if name and f".{section}".endswith(f".{start}{name}"):
+            return section + rest
     is_evaluation = word.startswith(EVALUATION_PREFIX)
     if word in (scope.evaluation_names if is_evaluation else list_pretraining_names()):
         return word
@@ -311,7 +310,7 @@ class NameResolver:
             name = word if is_section else resolve_name(f"{prefix}{word}", self._scope, where).removeprefix(prefix)
             if name in resolved:
                 raise ConfigError(f"{where}: {word}: sets {name} a second time", "name each setting once")
-            resolved[name] = _read_value(name, value)
+            resolved[name] = read_value(name, value)
             self.origins[place + name] = where
             self._full_names[word] = name
         return resolved
@@ -330,10 +329,10 @@ class NameResolver:
         return resolved
 
 
-def _read_value(setting: str, value: Any) -> Any:
+def read_value(setting: str, value: Any) -> Any:
     """Normalise precision names, and parse numbers such as 1e-5, which YAML reads as strings."""
     if isinstance(value, list):
-        return [_read_value(setting, item) for item in value]
+        return [read_value(setting, item) for item in value]
     if _ends_with(setting, "precision"):
         return _PRECISIONS.get(str(value), value)
     if not isinstance(value, str) or value.isdigit() or setting in ENCODER_SETTINGS:  # a run key can look like a number

@@ -25,9 +25,9 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
-from harness.config.layered_config import LayeredConfig
-from harness.config.profile import LENGTH_RULES, SettingConversion
+from harness.config.profile import LENGTH_RULES, Rule
 from harness.config.search import round_to_three_digits
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 
@@ -39,7 +39,7 @@ GAIN = 1000  # chosen on validation images (docs/methods.md#example-methods)
 
 
 def follow_training_length(
-    spec: PretrainSpec, rules: Mapping[str, SettingConversion], recipe: LayeredConfig, base_lr: float
+    spec: PretrainSpec, rules: Mapping[str, Rule], recipe: Mapping[str, Any], base_lr: float
 ) -> PretrainSpec:
     """Return the spec with the step size and τ that give the profile's travel and horizon.
 

@@ -30,14 +30,6 @@ class ConfigError(UserError):
     """Raised if a command, a file in experiments/ or tables/, or a setting is invalid."""
 
 
-class InapplicableSettingError(ConfigError):
-    """Raised if a run lacks what a setting configures, such as LARS for the trust coefficient."""
-
-    def __init__(self, problem: str, remedy: str | None = None, setting: str = "") -> None:
-        super().__init__(problem, remedy)
-        self.setting = setting
-
-
 class CustomCodeError(ConfigError):
     """Raised for a mistake in a user's code. Every attempt would repeat it, so the run is not retried."""
 

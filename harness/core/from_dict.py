@@ -41,10 +41,6 @@ class UnknownKeyError(StructureError):
     """Raised if a mapping has a key that its dataclass does not declare."""
 
 
-class InapplicableKeyError(StructureError):
-    """Raised if a key has a value although other values rule out what it configures."""
-
-
 @dataclass(frozen=True, kw_only=True)
 class Bounds:
     """The limits of a number, which must also be finite."""

@@ -11,7 +11,7 @@ from itertools import chain
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.names import PAPER_PROFILE
-from harness.config.profile import PRECISION_VARIABLE, read_profile
+from harness.config.profile import PRECISION_VARIABLE, Profile
 from harness.config.scale_notices import list_scale_notices
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
 from harness.planning.cost import (
@@ -120,7 +120,7 @@ def plan_runs(
     With `measured`, the estimates use the measured speeds of finished runs. Without `measured`, only the records of the
     tables' own runs are read.
     """
-    file, document = read_profile(profile)
+    file, document, _ = Profile.read(profile).files[0]
     machine = find_gpu(gpu, site.runs) if gpu else find_machine(file.machine, document.where("machine"))
     is_too_large = machine.memory_gb is None and any(expansion.unscaled_cells for expansion in expansions)
     if not gpu and expansions and (is_too_large or all(expansion.ignores_profile for expansion in expansions)):

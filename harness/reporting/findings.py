@@ -190,7 +190,7 @@ def write_findings(judgements: Sequence[Judgement], profile: str, folder: Path) 
 
 
 def caption_findings(profile: str) -> str:
-    description = read_profile(profile)[0].description
+    description = read_profile(profile).description
     return f"The papers' findings compared with our results ({profile} profile: {description})."
 
 

@@ -32,7 +32,7 @@ def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
     experiment = expansion.experiment
     if not experiment.table or experiment.seed_count or experiment.seeds != read_table(experiment.table).seeds:
         return expansion
-    count = read_profile(expansion.profile)[0].seeds or len(expansion.seeds)
+    count = read_profile(expansion.profile).seeds or len(expansion.seeds)
     return keep_finished_seeds(expansion, count, results)
 
 

@@ -1,11 +1,12 @@
-"""List the settings of a spec with their descriptions, taken from `Attributes:` in its docstrings."""
+"""List the settings of a spec with their defaults, or with their descriptions from `Attributes:` in its docstrings."""
 
 from __future__ import annotations
 
 import inspect
 import re
-from dataclasses import fields, is_dataclass
-from typing import get_type_hints
+from dataclasses import MISSING, fields, is_dataclass
+from functools import cache
+from typing import Any, get_args, get_type_hints
 
 # fields that identify a run, or are determined by its table or its dataset
 _NOT_SETTINGS = frozenset(
@@ -28,6 +29,24 @@ def list_settings(cls: type) -> dict[str, str]:
         elif field.name not in _NOT_SETTINGS:
             meanings[field.name] = described.get(field.name, "")
     return meanings
+
+
+@cache
+def list_defaults(cls: type) -> dict[str, Any]:
+    """Return the values of all settings that a file may leave out, by dotted name."""
+    defaults: dict[str, Any] = {}
+    hints = get_type_hints(cls)
+    for field in fields(cls):
+        hint = hints[field.name]
+        if is_dataclass(hint) and isinstance(hint, type):
+            defaults |= {f"{field.name}.{name}": value for name, value in list_defaults(hint).items()}
+        elif field.default is not MISSING:
+            defaults[field.name] = field.default
+        elif field.default_factory is not MISSING:
+            defaults[field.name] = field.default_factory()
+        elif type(None) in get_args(hint):
+            defaults[field.name] = None
+    return defaults
 
 
 def _read_attributes(cls: type) -> dict[str, str]:

@@ -134,8 +134,8 @@ class ModelSpec:
         definition: the identity of the imported encoder that `encoder` names, which is filled in automatically.
         width: the encoder's width multiplier.
         projector: the widths of the projector's layers; the last width is the projection dimension.
-        predictor: the widths of the predictor's layers; None if no predictor is trained. Overriding `projector` also
-            sets the predictor's last width.
+        predictor: the widths of the predictor's layers; None if no predictor is trained. Unless you set it, its
+            last width follows the projector.
 
     """
 
@@ -229,10 +229,16 @@ class ObjectiveSpec:
             objective = replace(objective, target=_LIMITS_OF_AVERAGE[self.tau_base])
         if objective.target != "ema":
             objective = replace(objective, tau_base=None, tau_schedule="cosine")
-        if self.beta == 0:
-            objective = replace(objective, temperature=None, scaled=True)
-        if self.name != "align":
+        if self.name == "align":
+            objective = replace(objective, beta=0.0, normalization="l2")
+        else:
             objective = replace(objective, cross_model=None)
+        if objective.beta == 0:
+            objective = replace(objective, temperature=None, scaled=True)
+        else:  # negatives use cosine similarity
+            objective = replace(objective, normalization="l2")
+        if self.target == "online":
+            objective = replace(objective, tangential=False)
         if not self.predictor:
             objective = replace(objective, predictor_fit="learned")
         return objective
@@ -275,7 +281,7 @@ class OptimizerSpec:
         """Reset the settings that this algorithm does not have."""
         optimizer = replace(self, no_decay=tuple(sorted(set(self.no_decay))))
         if self.name != "lars":
-            optimizer = replace(optimizer, clip_lr=False)
+            optimizer = replace(optimizer, trust_coefficient=None, clip_lr=False)
         if self.name == "adam":
             optimizer = replace(optimizer, no_decay=(USUAL_EXCLUSIONS,))
         return optimizer
@@ -287,11 +293,12 @@ class ScheduleSpec:
 
     Attributes:
         batch_size: the number of images per optimizer step, over all GPUs.
-        bn_batch_size: the number of images that share batch norm statistics and provide SimCLR's negatives. If it
-            equals `batch_size`, overriding `batch_size` changes both.
+        bn_batch_size: the number of images that share batch norm statistics and provide SimCLR's negatives. Unless
+            you set it, it follows `batch_size`.
         decay: `cosine` lowers the learning rate to 0 after the warm-up; `none` keeps it constant.
         epochs: the number of passes over the training images.
-        warmup_epochs: the number of epochs over which the learning rate rises from 0.
+        warmup_epochs: the number of epochs over which the learning rate rises from 0. Unless you set it, it is at
+            most a quarter of the epochs that you choose.
 
     """
 
@@ -325,7 +332,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
 
     def canonical(self) -> Self:
         objective = self.objective.canonical()
-        model = self.model
+        model = self._fit_model_to_backbone()
         optimizer = self.optimizer.canonical()
         if objective.name == "supervised":
             model = replace(model, projector=(), output_norm=False, head_bias=False)
@@ -334,8 +341,6 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
                 model = replace(model, norm="batch")
         if objective.target not in ("ema", "constant"):
             model = replace(model, target_start="copy")
-        if model.weights is None:
-            model = replace(model, calibrate_norms=False)
         if not objective.learns_predictor:
             model = replace(model, predictor=None, predictor_start="random")
         if not (objective.learns_predictor or objective.is_custom_class):  # a class may build a predictor of its own
@@ -348,6 +353,19 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             model = replace(model, head_bias=False)
         data = self.data.canonical(model.weights or model.definition)
         return replace(self, objective=objective, model=model, optimizer=optimizer, data=data)
+
+    def _fit_model_to_backbone(self) -> ModelSpec:
+        """Reset the settings that this kind of encoder does not have."""
+        model = self.model
+        backbone = self.describe_backbone()
+        if backbone is not None:  # it brings its width, and initialises itself
+            width = backbone.imported.width if backbone.imported else 1
+            model = replace(model, width=width, initial_scale=1.0, residual_scale=1.0, target_start="copy")
+        if model.arguments and (backbone is None or (backbone.imported and backbone.imported.library != "timm")):
+            model = replace(model, arguments={})
+        if model.weights is None:
+            model = replace(model, calibrate_norms=False)
+        return model
 
     def effective_settings(self) -> Spec:
         views = self.data.views.without_no_ops(self.data.image_size, dataset_facts(self.data.dataset).grey)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.core.from_dict import Bounds, InapplicableKeyError, StructureError, unknown_name_message
+from harness.core.from_dict import Bounds, StructureError, unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import TIMM_PREFIX
@@ -11,17 +11,12 @@ from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainData
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
 # the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
 ENCODER_NAMES = ("resnet_tiny", "resnet18", "resnet18_cifar", *(f"resnet{depth}" for depth in (34, 50, 101, 152, 200)))
-# a backbone initialises itself, so these model settings must keep their defaults
-BACKBONE_INITIALISATION = {"initial_scale": 1.0, "residual_scale": 1.0, "target_start": "copy"}
 
 
 def check_pretrain(spec: PretrainSpec) -> None:
     """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
-    _check_encoder(spec)
-    if spec.describe_backbone() is None and spec.model.width > MAX_WIDTH:
-        raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {spec.model.width}")
+    check_encoder(spec)
     _check_further_views(spec)
-    _check_normalisation(spec.data)
     if (spec.objective.name == "own") != (spec.objective.method is not None):
         raise StructureError("objective.name", "must be `own` with a custom method file, and only then")
     if spec.objective.name == "supervised":
@@ -34,22 +29,17 @@ def check_pretrain(spec: PretrainSpec) -> None:
     _check_schedule(spec.schedule)
 
 
-def _check_encoder(spec: PretrainSpec) -> None:
+def check_encoder(spec: PretrainSpec) -> None:
+    """Check the settings that also matter to an untrained encoder."""
     model = spec.model
-    backbone = spec.describe_backbone()
-    if backbone is None and model.encoder not in ENCODER_NAMES:
+    _check_normalisation(spec.data)
+    if spec.describe_backbone() is not None:
+        return
+    if model.encoder not in ENCODER_NAMES:
         others = (f"{TIMM_PREFIX}{model.encoder}",) if "resnet" not in model.encoder else ()
         raise StructureError("model.encoder", unknown_name_message(model.encoder, ENCODER_NAMES, "encoder", others))
-    if model.arguments and (backbone is None or (backbone.imported and backbone.imported.library != "timm")):
-        problem = f"only timm models take arguments, and {model.encoder} is not built by timm"
-        raise InapplicableKeyError(f"model.arguments.{next(iter(model.arguments))}", problem)
-    if backbone is None:
-        return
-    width = backbone.imported.width if backbone.imported else 1
-    for name, usual in {"width": width, **BACKBONE_INITIALISATION}.items():
-        if getattr(model, name) != usual:
-            problem = f"applies only to built-in ResNets with random weights; set it to {usual}"
-            raise InapplicableKeyError(f"model.{name}", problem)
+    if model.width > MAX_WIDTH:
+        raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {model.width}")
 
 
 def _check_further_views(spec: PretrainSpec) -> None:
@@ -73,19 +63,10 @@ def _check_normalisation(data: PretrainData) -> None:
 def _check_objective(spec: PretrainSpec) -> None:
     objective = spec.objective
     _check_heads(spec)
-    if objective.name == "align" and objective.beta > 0:
-        raise InapplicableKeyError("objective.beta", "must be 0 if objective.name is align", "objective.name")
-    if objective.name == "align" and objective.normalization != "l2":
-        raise InapplicableKeyError("objective.normalization", "must be l2 if objective.name is align", "objective.name")
     if objective.beta > 0 and objective.temperature is None:
         raise StructureError("objective.beta", f"{objective.beta} requires an objective.temperature")
-    if objective.beta > 0 and objective.normalization != "l2":
-        problem = "must be l2 if beta is not 0: negatives use cosine similarity"
-        raise InapplicableKeyError("objective.normalization", problem)
     if objective.name == "align" and objective.cross_model is None:
         raise StructureError("objective.cross_model", "is required if objective.name is align")
-    if objective.tangential and objective.target == "online":
-        raise InapplicableKeyError("objective.tangential", "requires a target without gradients")
 
 
 def _check_heads(spec: PretrainSpec) -> None:
@@ -97,10 +78,11 @@ def _check_heads(spec: PretrainSpec) -> None:
     if objective.learns_predictor and model.predictor is None:
         raise StructureError("model.predictor", "is required if objective.predictor is true")
     if objective.learns_predictor and model.predictor and model.predictor[-1] != model.projector[-1]:
-        raise StructureError("model.predictor", "the last layer must be as wide as the last layer of the projector")
+        problem = "the last layer must be as wide as the last layer of the projector"
+        raise StructureError("model.predictor", problem, "model.projector")
     if solved and spec.schedule.bn_batch_size <= model.projector[-1]:
         problem = f"for least squares, the last width must be below {spec.schedule.bn_batch_size} (bn_batch_size)"
-        raise StructureError("model.projector", problem)
+        raise StructureError("model.projector", problem, "schedule.bn_batch_size")
     if objective.learns_predictor and model.predictor_start == "identity" and model.predictor != model.projector[-1:]:
         raise StructureError("model.predictor_start", "identity requires a predictor with one square layer")
 
@@ -109,7 +91,7 @@ def _check_supervised(spec: PretrainSpec) -> None:
     for name, value in vars(spec.data.views.second).items():
         if value != getattr(spec.data.views.first, name):
             problem = f"must equal data.views.first.{name}: supervised training uses one view"
-            raise InapplicableKeyError(f"data.views.second.{name}", problem)
+            raise StructureError(f"data.views.second.{name}", problem, f"data.views.first.{name}")
     if dataset_facts(spec.data.dataset).record != "class":
         raise StructureError("data.dataset", f"{spec.data.dataset} has no class labels for supervised training")
 
@@ -135,9 +117,6 @@ def _check_target(objective: ObjectiveSpec) -> None:
 def _check_optimizer(optimizer: OptimizerSpec) -> None:
     if optimizer.name == "lars" and optimizer.trust_coefficient is None:
         raise StructureError("optimizer.trust_coefficient", "must be a number for lars")
-    if optimizer.name != "lars" and optimizer.trust_coefficient is not None:
-        problem = f"applies only to lars, not to {optimizer.name}; leave it out, or set it to null"
-        raise InapplicableKeyError("optimizer.trust_coefficient", problem)
 
 
 def _check_schedule(schedule: ScheduleSpec) -> None:

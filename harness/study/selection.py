@@ -299,7 +299,7 @@ def select_findings(selection: Selection, results: Results) -> Selection:
         experiments.append(replace(experiment, seed_count=experiment.seed_count or max(len(table.seeds), USUAL_SEEDS)))
     request = Request(experiments=tuple(experiments), tables=(), findings=selection.request.findings)
     findings = select_request(request, selection.profile)
-    default = read_profile(selection.profile)[0].seeds
+    default = read_profile(selection.profile).seeds
     counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in selection.expansions}
     expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
     return replace(findings, expansions=tuple(expansions))

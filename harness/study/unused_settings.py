@@ -10,11 +10,11 @@ from collections.abc import Collection
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
-from harness.config.unapplied_settings import list_stated_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.core.text import print_notice
 from harness.specs.code_file import CODE_PATHS
+from harness.specs.meanings import list_defaults
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.unused_settings import CLASS_SETTINGS, explain_unused_setting
 from harness.tracking.records import RunsFolder
@@ -32,13 +32,16 @@ def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], r
 
     """
     observer = _Observer(runs)
+    defaults = list_defaults(PretrainSpec)
     applied: set[str] = set()
     problems: dict[str, str] = {}  # the setting of each message
     pretrainings = {one.cell: one.pretraining for one in expansion.replicates if one.pretraining}
     for name, spec in pretrainings.items():
         cell = expansion.declared[name]
-        stated = list_stated_settings(cell)
-        settings = stated.keys() - cell.unapplied.keys()
+        stated = cell.asked
+        # a value such as `output_norm: false` only says that the class lacks something
+        at_default = {key for key in stated.keys() & defaults if stated[key].value == defaults[key]}
+        settings = stated.keys() - cell.unapplied - at_default
         if cell.method and cell.method.sha256 in methods and spec.objective.is_custom_class:
             for setting in observer.find_unused(spec, cell.method.sha256, settings):
                 reason = explain_unused_setting(cell.method.name, setting)

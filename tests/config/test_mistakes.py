@@ -38,7 +38,6 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     "predictor of another width": (RECIPE, "predictor: [4096, 256]", "predictor: [4096, 128]", "model.predictor"),
     "no predictor": (RECIPE, "predictor: [4096, 256]", "predictor: null", "model.predictor"),
     "no layer": (RECIPE, "projector: [4096, 256]", "projector: []", "model.projector"),
-    "trust of another optimizer": (RECIPE, "name: lars", "name: sgd", "optimizer.trust_coefficient"),
     "statistics batch": (RECIPE, "bn_batch_size: 4096", "bn_batch_size: 96", "schedule.bn_batch_size"),
     "warm-up": (RECIPE, "warmup_epochs: 10", "warmup_epochs: 301", "schedule.warmup_epochs"),
     "probability": (VIEWS, "solarize_prob: 0.2", "solarize_prob: 20", "data.views.second.solarize_prob"),

@@ -9,7 +9,7 @@ import pytest
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
 from harness.config.names import profile_names
-from harness.config.profile import Profile, read_profile
+from harness.config.profile import Profile
 from harness.core.errors import ConfigError
 from tests.support import CHECKOUT
 from tests.support.messages import raises_naming
@@ -116,7 +116,7 @@ def test_common_rules_apply_to_evaluations_without_a_profile_section(
 ) -> None:
     edit("evaluations/knn_imagenet.yaml", "image_size: encoder", "image_size: 224")
     table(f"  - {{id: only, evaluation: knn_imagenet, evaluate: {{data.dataset: {dataset}}}}}\n")
-    assert not any(file.section("knn") for file, _ in Profile.read(profile).files)
+    assert not any(sections["knn"] for *_, sections in Profile.read(profile).files)
     knn = expand_table("5b", profile, 1, "only").replicates[0].evaluation
     assert (knn.data.dataset, knn.data.image_size, knn.precision) == expected
 
@@ -194,8 +194,10 @@ def test_the_general_rule_is_the_fallback_for_a_recipe_specific_rule(tuned_profi
 @pytest.mark.parametrize("profile", profile_names())
 def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
     """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared."""
-    parsed, _ = read_profile(profile)
-    assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
+    *_, sections = Profile.read(profile).files[0]
+    of_recipes = [rules for name, rules in sections.items() if name.startswith(("pretrain", "own."))]
+    rules = [rule.value for section in of_recipes for rule in section.values()]
+    assert {name for rule in rules for name in rule.when} <= {"data.is_toy"}
 
 
 @pytest.mark.slow

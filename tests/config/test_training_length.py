@@ -13,9 +13,7 @@ import yaml
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
 from harness.config.labels import lower_heading, title_settings
-from harness.config.layered_config import LayeredConfig
-from harness.config.names import read_experiment_file
-from harness.config.profile import SettingConversion
+from harness.config.profile import Rule
 from harness.config.training_length import follow_training_length
 from harness.reporting.layouts.experiment_layout import build_layout
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
@@ -164,8 +162,8 @@ def test_cells_differ_in_a_setting_that_their_recipe_lacks(table: Write) -> None
 def test_a_zero_learning_rate_or_zero_steps_skips_scaling() -> None:
     """Check that a learning rate of 0, or a run without steps, causes no division by zero."""
     spec = expand_sweep("imagenet")
-    recipe = LayeredConfig(read_experiment_file("recipes", "byol_r50_300ep"))
-    rules = {"optimizer.trust_coefficient": SettingConversion(travel=0.5)}
+    recipe = {"optimizer.trust_coefficient": 0.001}
+    rules = {"optimizer.trust_coefficient": Rule(travel=0.5)}
     assert follow_training_length(spec, rules, recipe, base_lr=0.0) == spec
     empty = replace(spec, schedule=replace(spec.schedule, epochs=0))
     assert follow_training_length(empty, rules, recipe, base_lr=0.3) == empty

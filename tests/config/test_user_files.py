@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import reduce
 from pathlib import Path
 from types import NoneType
@@ -167,8 +166,6 @@ def test_every_setting_has_the_same_effect_in_a_file_as_with_set(evaluation: str
         found = find_spec(first(BYOL, **options | {"evaluate": "mine.yaml"}))
     else:
         found = find_spec(first("mine.yaml", **options))
-    if name == "optimizer.base_lr":  # the only difference
-        expected = replace(expected, optimizer=replace(expected.optimizer, trust_coefficient=0.001))
     assert found == expected
     if name in values and name not in ("model.weights", "data.view", "data.views.further"):
         assert to_json_value(find_value(found, name)) == values[name]
@@ -255,7 +252,7 @@ def test_a_recipe_can_name_the_file_of_an_encoder(capsys: Capture, monkeypatch: 
 def test_the_profile_scales_only_what_a_recipe_inherits() -> None:
     spec = first(write("mine.yaml", "lr: 1.0\ntau: 0.99\nepochs: 1000\nimage_size: 32"), profile="cifar10").encoder
     assert (spec.optimizer.base_lr, spec.objective.tau_base, spec.schedule.epochs) == (1.0, 0.99, 1000)
-    assert (spec.data.image_size, spec.optimizer.trust_coefficient) == (32, 0.001)
+    assert spec.data.image_size == 32
     assert (spec.data.dataset, spec.model.encoder, spec.global_batch_size) == ("cifar10", "resnet18", 512)
 
 
@@ -264,8 +261,9 @@ def test_an_override_wins_over_a_file_and_a_file_over_the_one_it_extends() -> No
     write("child.yaml", "batch_size: 60\naugmentations: moco", "parent.yaml")
     spec = first("child.yaml", set={"epochs": 40}).encoder
     assert (spec.schedule.epochs, spec.schedule.warmup_epochs, spec.bn_batch_size) == (40, 30, 60)
-    assert spec.data.views == first(BYOL, set={"augmentations": "moco"}).encoder.data.views
-    assert first("child.yaml", set={"epochs": 4}).encoder.schedule.warmup_epochs == 1
+    assert spec.data.views == first(BYOL, set={"augmentations": "moco", "hue": 0.3}).encoder.data.views
+    with raises_naming(ConfigError, "parent.yaml:3", "--set", "schedule.warmup_epochs", 30, 4):
+        first("child.yaml", set={"epochs": 4})
 
 
 def test_a_run_lists_the_values_of_methods_and_cells_that_it_has_scaled(capsys: Capture) -> None:
@@ -380,13 +378,14 @@ def test_a_method_that_loses_its_local_crops_gets_a_warning(method: str, preset:
     [
         ("temperature: 0.5", BYOL, ["mine.yaml:2", "objective.temperature"]),
         ("objective: {cross_model: -1}", BYOL, ["mine.yaml:2", "objective.cross_model"]),
+        ("optimizer: sgd\nlr: 0.1\ntrust_coefficient: 0.01", BYOL, ["mine.yaml:4", "trust_coefficient", "lars"]),
         ("tau: 0.9", "simclr_r50_300ep", ["mine.yaml:2", "objective.tau_base"]),
         ("color_jitter_prob: 0\nhue: 0.3", BYOL, ["mine.yaml:3", "hue"]),
         ("objective: {settings: {queue: 8}}", BYOL, ["mine.yaml:2", "objective.settings.queue"]),
         (COMPLETE.replace("temperature: null", "temperature: 0.5"), "", ["mine.yaml:6", "objective.temperature"]),
         ("augment: false\nflip_prob: 0.3", "linear_imagenet", ["mine.yaml:3", "data.flip_prob"]),
     ],
-    ids=["temperature", "cross_model", "tau", "hue", "method", "complete", "evaluation"],
+    ids=["temperature", "cross_model", "trust", "tau", "hue", "method", "complete", "evaluation"],
 )
 def test_a_value_that_affects_no_run_is_refused(text: str, extends: str, named: list[str]) -> None:
     write("mine.yaml", text, extends)

@@ -26,10 +26,10 @@ def chain(edit: Edit) -> None:
 @pytest.mark.usefixtures("chain")
 def test_the_nearest_file_sets_each_value() -> None:
     """Check that a file's values override inherited values, and that reading it does not modify its base."""
-    top = read_views("top").data
-    byol = read_views("byol").data
-    assert top == {"first": byol["first"], "second": byol["second"] | {"flip_prob": 0.25, "hue": 0.3}}
-    assert (byol["second"]["flip_prob"], byol["second"]["hue"]) == (0.5, 0.1)
+    top = read_views("top")
+    byol = read_views("byol")
+    assert top == byol | {"data.views.second.flip_prob": 0.25, "data.views.second.hue": 0.3}
+    assert (byol["data.views.second.flip_prob"], byol["data.views.second.hue"]) == (0.5, 0.1)
 
 
 @pytest.mark.usefixtures("chain")

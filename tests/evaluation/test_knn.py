@@ -177,7 +177,7 @@ def test_a_dataset_without_classes_or_validation_images(digits: Dataset) -> None
     [
         pytest.param(name, marks=pytest.mark.slow if name == "imagenet" else pytest.mark.calibrate)
         for name in profile_names()
-        if read_profile(name)[0].machine != "cpu"
+        if read_profile(name).machine != "cpu"
     ],
 )
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.names import profile_names
-from harness.config.profile import read_profile
+from harness.config.profile import Profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.planning.machines import find_machine
@@ -44,7 +44,7 @@ def test_assumed_speeds_match_the_counted_kernels(name: str, images_s: int) -> N
 
 def test_every_profile_names_a_machine() -> None:
     for name in profile_names():
-        profile, document = read_profile(name)
+        profile, document, _ = Profile.read(name).files[0]
         assert find_machine(profile.machine, document.where("machine")).assumed_tflops > 0
 
 

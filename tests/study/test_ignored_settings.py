@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -10,7 +9,6 @@ from typing import Any
 import pytest
 import torch
 
-from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.execution.method_check import find_unused_settings
@@ -18,12 +16,11 @@ from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.unused_settings import CLASS_SETTINGS
 from harness.study.study import Study
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import RunsFolder
 from harness.training.step import train_step
 from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, example_spec, write_module_method
 from tests.support.runs.small_pretrainings import initial_state, noise_views
-from tests.support.sweeps import declare, finish, saved_file
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
@@ -262,20 +259,6 @@ def test_the_table_names_the_method_that_lacks_a_setting() -> None:
     assert not mentions(line, "BYOL")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("ignored", ["set: {model.head_bias: true}", "grid: {model.head_bias: [true, false]}"])
-def test_an_old_experiment_with_an_ignored_setting_stays_readable_and_says_so(
-    ignored: str, write: Callable[..., Record]
-) -> None:
-    declare(["sweep", write_class(), "--name", "old"])
-    finish(write, "old", {"mine": 50.0})
-    saved_file("old").write_text(f"{saved_file('old').read_text()}{ignored}\n")
-    assert len(list_keys(expand_table("old", "laptop"), "mine")) == 1
-    assert any(mentions(line, "model.head_bias", "mine") for line in read_legend(Study("old")))
-    with raises_naming(ConfigError, "model.head_bias"):
-        Study("old", set={"epochs": 2})
-
-
 # Evaluations
 
 UNAUGMENTED = {"evaluate.augment": False}
@@ -320,7 +303,8 @@ def test_a_grid_may_vary_only_the_second_evaluation() -> None:
     ("values", "crop", "flip"),
     [
         ({"evaluate.data.view": "byol.first"}, (0.4, 1.0), 0.0),  # the profile's, as without a view
-        ({"evaluate.data.view": "moco.first"}, (0.2, 1.0), 0.0),
+        ({"evaluate.data.view": "moco.first"}, (0.4, 1.0), 0.0),  # the profile scales every built-in preset
+        ({"evaluate.data.view": "moco.first", "dataset": "cifar10"}, (0.2, 1.0), 0.5),
         ({"evaluate.data.view": "mine.yaml.first"}, (0.7, 0.9), 0.5),
         ({"evaluate.data.view": "mine.yaml.first", "evaluate.data.flip_prob": 0.1}, (0.7, 0.9), 0.1),
         ({"evaluate.data.view": "byol.first", "evaluate.data.view.crop_scale": [0.6, 1]}, (0.6, 1.0), 0.0),

@@ -277,7 +277,9 @@ def test_a_module_is_answered_with_the_file_to_write() -> None:
 def test_the_notes_name_a_method_that_a_setting_does_not_reach() -> None:
     study = Study(method=["simclr", EXAMPLE_METHODS["vicreg"]], set={"objective.temperature": 0.5}, name="mine")
     assert [spec.objective.temperature for spec in pretrainings(study).values()] == [0.5, None]
-    assert any("temperature" in note and "vicreg" in note for note in study.selection.layouts["mine"].notes)
+    assert any(mentions(note, "objective.temperature", "VICReg") for note in study.plan().notes)
+    legend = study.report().tables["mine"].layout.legend
+    assert any(mentions(line, "objective.temperature", "VICReg") for line in legend)
 
 
 @pytest.mark.soak

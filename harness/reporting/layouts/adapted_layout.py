@@ -112,7 +112,7 @@ class _CustomRow:
         recipe: the training settings that differ from BYOL's, except for networks that the method does not have.
         cells: maps each BYOL cell to the custom cell that repeats it.
         replicate: the runs for the first seed of the row's first cell.
-        overruled: the recipe's settings that the first cell overrides.
+        overruled: the recipe's settings that the table overrides.
 
     """
 
@@ -178,7 +178,7 @@ def _list_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> list[_Cu
             recipe={setting: value for setting, value in cell.recipe.items() if value is not None},
             cells={other.repeats: cell_id for cell_id, other in own_cells.items()},
             replicate=replicate,
-            overruled=own_cells[replicate.cell].overruled,
+            overruled=cell.overruled,
         )
         customs.append(custom)
     return customs

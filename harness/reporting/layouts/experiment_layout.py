@@ -117,7 +117,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
             *_describe_extra_seeds(layout, expansion),
             *experiment.legend,
         ),
-        notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
+        notes=(*layout.notes, *experiment.notes),
     )
 
 
@@ -236,15 +236,6 @@ def _describe_extra_seeds(layout: TableLayout, expansion: ExpandedTable) -> Iter
     for seeds in sorted(set(counts.values()))[1:]:
         names = layout.short_names([cell for cell, count in counts.items() if count == seeds])
         yield f"{seeds} seeds: {'; '.join(names)}."
-
-
-def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield the trained rows that lack a setting which the caption states for the whole table."""
-    trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
-    for setting in expansion.experiment.set:
-        rows = dict.fromkeys(cell.row for cell in trained if setting not in cell.overrides)
-        if rows and not setting.startswith(EVALUATION_PREFIX):
-            yield f"The value of {setting} does not apply to {join_words(rows)}."
 
 
 # Tables of custom experiments

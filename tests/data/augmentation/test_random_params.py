@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.stats import chisquare
 
+from harness.config.layers import nest_values
 from harness.config.views import read_views
 from harness.core.from_dict import from_dict
 from harness.data.augmentation import philox, randaugment
@@ -130,7 +131,7 @@ TABLE_17 = {
 
 def named_views(name: str) -> ViewPair:
     """Return the views defined by a file in experiments/views."""
-    data = read_views(name).data
+    data = nest_values(read_views(name))["data"]["views"]
     views = from_dict(ViewPair, data)
     assert isinstance(views, ViewPair)
     return views

@@ -41,6 +41,6 @@ def test_table_6_shows_the_settings_of_the_laptop_profile() -> None:
     flips = {
         metric: value
         for (cell, metric), value in protocol_numbers("6", "laptop", PreparedDatasets()).items()
-        if cell == "flip"
+        if cell == "flip_prob"
     }
     assert flips == {"views.t": 0.0, "views.t_prime": 0.0}

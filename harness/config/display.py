@@ -1,0 +1,47 @@
+"""Define how the results of an experiment are shown."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+
+@dataclass(frozen=True, kw_only=True)
+class Display:
+    """The keys of an experiment's file that change its table, but none of its runs.
+
+    Attributes:
+        question: what a built-in table finds out, for `harness list`.
+        test: which combinations of each row show test results: the best (`chosen`), `all` or `none`.
+        labels: display names for settings, values, methods, encoders, cells, evaluations and metrics.
+        caption: replaces the table's caption. The epochs, data, evaluation and seeds then appear only in the notes.
+        baseline: the cell, method or encoder against which paired differences are computed.
+        differences: whether the table has a column with the paired differences.
+        plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).
+        matrix: whether to show the last grid's values as columns. With a single grid, the methods are the columns.
+        wide: whether the table spans both columns of a two-column paper.
+        legend, notes: lines to print below the table, and lines for the notes file.
+        published, source: each cell's published test result (or several, by metric), and the source of these results.
+
+    """
+
+    question: str = ""
+    test: Literal["chosen", "all", "none"] = "chosen"
+    labels: dict[str, str] = field(default_factory=dict)
+    caption: str = ""
+    baseline: str = ""
+    differences: bool = False
+    plus_minus: Literal["range", "std"] = "range"
+    matrix: bool = False
+    wide: bool = False
+    legend: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+    published: dict[str, float | dict[str, float]] = field(default_factory=dict)
+    source: str = ""
+
+    @property
+    def texts(self) -> dict[str, str]:
+        """Return the user's labels, legend and caption, by dotted key."""
+        texts = {f"labels.{name}": text for name, text in self.labels.items()}
+        texts |= {f"legend[{number}]": line for number, line in enumerate(self.legend)}
+        return texts | {"caption": self.caption}

@@ -1,0 +1,201 @@
+"""A value means the same in a recipe, in `--set` and in a grid, and is never changed or dropped silently."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from functools import reduce
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from harness.cli import main
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expanded_table import ExpandedTable
+from harness.config.names import profile_names
+from harness.core.errors import ConfigError
+from harness.specs.run_key import to_json_value
+from harness.study.study import Study
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.messages import mentions, raises_naming
+
+pytestmark = pytest.mark.usefixtures("without_ray", "without_mlflow")
+TRANSFORM = str(CHECKOUT / "examples" / "my_transform.py")
+WEIGHTS = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
+# Most of these settings depend on another one, or disable it.
+VALUES: dict[str, list[Any]] = {
+    "data.dataset": ["digits", "cifar10", "pets-synthetic"],
+    "data.image_size": [24],
+    "data.views": ["byol", "crop_only", "simclr", "dino", TRANSFORM],
+    "data.views.crop_scale": [[0.9, 1.0]],
+    "data.views.first.flip_prob": [0.3],
+    "data.views.color_jitter_prob": [0.0, 0.5],
+    "data.views.hue": [0.3],
+    "data.views.further.local.count": [2],
+    "model.encoder": ["resnet18", "timm/resnet10t"],
+    "model.width": [2],
+    "model.residual_scale": [0.5],
+    "model.projector": [[64, 8]],
+    "model.predictor": [[32, 8]],
+    "model.head_bias": [True, False],
+    "objective.target": ["ema", "stop_gradient"],
+    "objective.tau_base": [0.5, 0.9],
+    "objective.beta": [0.0, 1.0],
+    "objective.temperature": [0.2],
+    "objective.normalization": ["none"],
+    "objective.settings.temperature": [0.3],
+    "optimizer.name": ["lars", "adamw"],
+    "optimizer.base_lr": [0.3],
+    "optimizer.weight_decay": [0.0, 0.01],
+    "optimizer.trust_coefficient": [0.02],
+    "schedule.epochs": [2, 50],
+    "schedule.warmup_epochs": [1, 10],
+    "schedule.batch_size": [64, 96, 256],
+    "schedule.bn_batch_size": [32, 128],
+    "precision": ["bfloat16", "float32"],
+}
+SECTIONS = [[name for name in VALUES if name.startswith(start)] for start in ("", "data", "model", "ob", "op", "sch")]
+PLACES = ("file", "base", "set", "grid")  # `base` is a file that the recipe extends
+
+
+@pytest.fixture(autouse=True)
+def in_own_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(own_checkout)
+
+
+def expand(*targets: str, **options: Any) -> ExpandedTable:
+    (table,) = Study(targets, seeds=1, **options).selection.expansions
+    return table
+
+
+def write_recipe(values: Mapping[str, Any], name: str = "mine.yaml", extends: str = "byol") -> str:
+    Path(name).write_text(json.dumps({"extends": extends, **values}))
+    return name
+
+
+def list_specs(*targets: str, **options: Any) -> list[Any]:
+    return [one.pretraining for one in expand(*targets, **options).replicates if one.pretraining]
+
+
+@st.composite
+def draw_commands(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, str], str, dict[str, Any]]:
+    """Draw some values, a place for each, the recipe that they change, and the other options."""
+    names = draw(st.lists(st.sampled_from(draw(st.sampled_from(SECTIONS))), min_size=1, max_size=3, unique=True))
+    values = {name: draw(st.sampled_from(VALUES[name])) for name in names}
+    if "data.views" not in values and draw(st.booleans()):
+        values["data.views"] = draw(st.sampled_from(VALUES["data.views"]))
+    places = {name: draw(st.sampled_from(PLACES)) for name in values}
+    recipe = draw(st.sampled_from(["byol", "simclr", "raft_r18_300ep", "supervised_r50"]))
+    methods = draw(st.lists(st.sampled_from(["moco", "dino", "vicreg", "simsiam"]), max_size=2, unique=True))
+    return values, places, recipe, {"method": methods, "profile": draw(st.sampled_from(profile_names()))}
+
+
+def divide(values: Mapping[str, Any], places: Mapping[str, str], recipe: str, options: Mapping[str, Any]) -> Any:
+    """Return the table with each value in its place, or None if the command is refused."""
+    parts = {place: {name: values[name] for name in values if places[name] == place} for place in PLACES}
+    write_recipe(parts["base"], "base.yaml", recipe)
+    write_recipe(parts["file"], extends="base.yaml")
+    grid = {name: [value] for name, value in parts["grid"].items()}
+    try:
+        return expand("mine.yaml", set=parts["set"], grid=grid, **options)
+    except ConfigError:
+        return None
+
+
+def list_keys(table: ExpandedTable | None, with_baseline: bool) -> Any:
+    return table and [one.keys for one in table.replicates if with_baseline or one.cell != UNTRAINED_CELL]
+
+
+def check_command(values: dict[str, Any], places: dict[str, str], recipe: str, options: dict[str, Any]) -> None:
+    expected = divide(values, dict.fromkeys(values, "set"), recipe, options)
+    table = divide(values, places, recipe, options)
+    with_baseline = "grid" not in places.values()  # a grid does not apply to the untrained encoder
+    assert list_keys(table, with_baseline) == list_keys(expected, with_baseline)
+    if table is None:
+        return
+    trained = [one for one in table.replicates if one.pretraining]
+    for name in values.keys() - {"data.views"}:
+        applying = [one for one in trained if name not in table.declared[one.cell].unapplied]
+        assert applying
+        in_spec = name.replace("views.", "views.first.") if name.count(".") == 2 else name
+        for one in applying:
+            used = reduce(select, in_spec.split("."), one.pretraining)
+            assert to_json_value(used) == values[name]
+
+
+def select(section: Any, name: str) -> Any:
+    return section[name] if isinstance(section, dict) else getattr(section, name)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("examples", [60, pytest.param(3000, marks=[pytest.mark.soak, pytest.mark.timeout(3000)])])
+def test_settings_mean_the_same_however_they_are_divided(examples: int) -> None:
+    options = settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck))
+    options(given(draw_commands())(lambda command: check_command(*command)))()
+
+
+def test_a_preset_keeps_the_crops_of_a_file() -> None:
+    write_recipe({"crop_scale": [0.9, 1.0]})
+    specs = list_specs("mine.yaml", grid={"augmentations": ["byol", "crop_only"]})
+    assert [spec.data.views.second.crop_scale for spec in specs] == [(0.9, 1.0)] * 2
+    with raises_naming(ConfigError, "mine.yaml:1", "crop_scale", "transform"):
+        expand("mine.yaml", set={"augmentations": TRANSFORM})
+
+
+def test_a_value_of_a_views_file_without_effect_is_refused() -> None:
+    write_recipe({"hue": 0.3}, "views.yaml")
+    with raises_naming(ConfigError, "views.yaml:1", "hue"):
+        expand("byol", set={"augmentations": "views.yaml", "color_jitter_prob": 0})
+
+
+def test_the_batch_norm_follows_the_batch_size_unless_a_file_sets_it() -> None:
+    grid = {"batch_size": [128, 256, 512]}
+    assert [spec.bn_batch_size for spec in list_specs("simclr", grid=grid)] == [128, 256, 512]
+    write_recipe({"bn_batch_size": 128}, extends="simclr")
+    assert [spec.bn_batch_size for spec in list_specs("mine.yaml", grid=grid)] == [128] * 3
+
+
+def test_the_warm_up_of_a_file_is_never_shortened() -> None:
+    write_recipe({"warmup_epochs": 10})
+    assert [spec.schedule.warmup_epochs for spec in list_specs("mine.yaml", grid={"epochs": [12, 50]})] == [10, 10]
+    with raises_naming(ConfigError, "mine.yaml:1", "--grid", "schedule.warmup_epochs", 5, 10):
+        expand("mine.yaml", grid={"epochs": [5, 50]})
+
+
+def test_the_learning_rate_of_a_file_does_not_change_the_trust_coefficient() -> None:
+    (spec,) = list_specs(write_recipe({"lr": 0.3, "epochs": 2}))
+    assert spec.optimizer.trust_coefficient == 0.0666  # travel / (peak learning rate × √steps) = 0.15 / (0.5 √20.3)
+
+
+def test_precision_replaces_bfloat16_wherever_it_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_PRECISION", "float16")
+    values = {"precision": "bfloat16"}
+    specs = list_specs(write_recipe(values)) + list_specs("byol", set=values)
+    assert [spec.precision for spec in specs] == ["float16"] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", [[], ["vicreg"]])
+def test_the_weights_of_a_file_get_the_same_baseline_as_with_set(method: list[str]) -> None:
+    values = {"weights": WEIGHTS}
+    in_file = expand(write_recipe(values), method=method, profile="imagenet")
+    with_set = expand("byol_r50_300ep", set=values, method=method, profile="imagenet")
+    assert list_keys(in_file, with_baseline=True) == list_keys(with_set, with_baseline=True)
+    assert in_file.row_names[UNTRAINED_CELL] == with_set.row_names[UNTRAINED_CELL]
+
+
+@pytest.mark.parametrize(
+    ("table", "name", "value"),
+    [("17", "data.views.first.flip_prob", 0.4), ("1b", "model.width", 2), ("16", "schedule.batch_size", 100)],
+)
+def test_a_table_of_the_paper_says_which_values_it_replaces(table: str, name: str, value: float) -> None:
+    notes = Study(table, method=write_recipe({name: value, "wd": 0.5}), seeds=1).plan().notes
+    assert any(mentions(note, name, "mine") and not mentions(note, "optimizer.weight_decay") for note in notes)
+
+
+def test_the_plan_says_which_row_cannot_apply_a_value(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "byol", "simclr", "--set", "tau=0.9"]) == 0
+    assert any(mentions(line, "objective.tau_base", "SimCLR") for line in capsys.readouterr().out.splitlines())
