@@ -46,32 +46,32 @@ notes:   # why rows are equal, trivial or collapsed; docs/results has the experi
   fractions_encoders: *networks
   raft1: RAFT's linear probe uses a single learning rate. An untrained encoder scores about 20 points lower than with BYOL's probe.
   raft3: With a cross-model weight of -0.1, RAFT stays collapsed in this short training run, unlike in the RAFT paper.
-pretrain:
+pretrain:   # crops, flips, head sizes and weight decay were tuned for the digits, so real images keep the paper's values
   data.image_size: {value: 16}
-  data.views.first.crop_scale: {value: [0.4, 1.0]}
-  data.views.second.crop_scale: {value: [0.4, 1.0]}
-  data.views.first.flip_prob: {value: 0.0}   # most mirrored digits are no longer digits
-  data.views.second.flip_prob: {value: 0.0}
-  data.views.further.*.crop_scale: {value: [0.25, 0.6]}   # not tuned
-  data.views.further.*.flip_prob: {value: 0.0}
+  data.views.first.crop_scale: {value: [0.4, 1.0], when: &toy {data.is_toy: true}}
+  data.views.second.crop_scale: {value: [0.4, 1.0], when: *toy}
+  data.views.first.flip_prob: {value: 0.0, when: *toy}   # most mirrored digits are no longer digits
+  data.views.second.flip_prob: {value: 0.0, when: *toy}
+  data.views.further.*.crop_scale: {value: [0.25, 0.6], when: *toy}   # not tuned
+  data.views.further.*.flip_prob: {value: 0.0, when: *toy}
   data.views.further.*.multiple_of: {value: 4}
   model.encoder:
     table: {resnet50: resnet_tiny, resnet101: resnet_tiny, resnet152: resnet_tiny, resnet200: resnet_tiny, resnet18: resnet_tiny}
   model.width: {table: {1: 1, 2: 2, 3: 2, 4: 2}}
   # Table 14b uses the output widths from 512 to 16
-  model.projector: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
-  model.predictor: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
+  model.projector: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}, when: *toy}
+  model.predictor: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}, when: *toy}
   objective.tau_base: {horizon: 1.0}   # `horizon` and `travel` were tuned for BYOL and SimCLR together (docs/results/README.md)
   optimizer.trust_coefficient: {travel: 0.15}
   optimizer.base_lr: {relative: 1.0}
-  optimizer.weight_decay: {relative: 1.0e-4}
+  optimizer.weight_decay: {relative: 1.0e-4, when: *toy}
   schedule.epochs: {table: {300: 40, 1000: 80, 10: 10}}
   schedule.warmup_epochs: {table: {10: 2, 0: 0}}
   schedule.batch_size: {factor: 0.03125, floor: 16}
   schedule.bn_batch_size: {factor: 0.03125, floor: 4}   # 128 and 64 both become 4, so they are one run in Table 16
 linear:
-  data.crop_scale: {value: [0.4, 1.0]}
-  data.flip_prob: {value: 0.0}
+  data.crop_scale: {value: [0.4, 1.0], when: *toy}
+  data.flip_prob: {value: 0.0, when: *toy}
   learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}   # the paper's values are too low for 171 steps
   epochs: {value: 20}
   batch_size: {value: 128}
@@ -80,8 +80,8 @@ finetune:
     table:
       {simclr-1: balanced-1, simclr-10: balanced-10, balanced-1: balanced-1, balanced-2: balanced-2, balanced-5: balanced-5,
        balanced-10: balanced-10, balanced-20: balanced-20, balanced-50: balanced-50, train: train}
-  data.crop_scale: {value: [0.4, 1.0]}
-  data.flip_prob: {value: 0.0}
+  data.crop_scale: {value: [0.4, 1.0], when: *toy}
+  data.flip_prob: {value: 0.0, when: *toy}
   learning_rates: {value: [0.2, 0.8]}   # training multiplies them by batch size / 256 = 32 / 256
   epochs: {value: [30], when: {steps: null}}
   batch_size: {factor: 0.03125, floor: 8}
@@ -112,12 +112,14 @@ depth:
 own:
   raft_r18_300ep:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet; transfer uses a synthetic CIFAR-10
     data.dataset: {value: digits}
-    model.projector: {factor: 0.25, floor: 1}
-    model.predictor: {factor: 0.25, floor: 1}
+    model.projector: {factor: 0.25, floor: 1, when: *toy}
+    model.predictor: {factor: 0.25, floor: 1, when: *toy}
     objective.tau_base: {complement: 5.0}   # trains with Adam, for which no horizon was measured
     optimizer.base_lr: {relative: 1.0e-2}   # at 1e-3, linear predictors need five times as many steps
     schedule.batch_size: {value: 64}
     schedule.bn_batch_size: {value: 64}
+  byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than the batch size
+    model.projector: {table: {4096: 4096, 256: 32}, when: {data.is_toy: false}}
   supervised_r50:
     optimizer.base_lr: {factor: 1.0}
     optimizer.weight_decay: {factor: 1.0}
@@ -150,8 +152,8 @@ own:
 methods:   # with their original heads and the narrow outputs above, these two examples collapse (docs/methods.md)
   MoCo:
     objective.settings.head_norm: {value: true}
-    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
+    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}, when: *toy}
   DINO:
     objective.settings.head_norm: {value: true}
-    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
+    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}, when: *toy}
     objective.tau_base: {horizon: 0.4}   # gives BYOL's τ of 0.95

@@ -199,3 +199,34 @@ def test_a_table_of_the_paper_says_which_values_it_replaces(table: str, name: st
 def test_the_plan_says_which_row_cannot_apply_a_value(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "byol", "simclr", "--set", "tau=0.9"]) == 0
     assert any(mentions(line, "objective.tau_base", "SimCLR") for line in capsys.readouterr().out.splitlines())
+
+
+# Values that were tuned for the digits
+
+
+def list_tuned_values(*targets: str, **options: Any) -> tuple[Any, ...]:
+    replicate = expand(*targets, **options).replicates[0]
+    spec: Any = replicate.pretraining
+    view = spec.data.views.second
+    probe = replicate.evaluation.data
+    of_views = view.crop_scale, view.flip_prob, probe.crop_scale, probe.flip_prob
+    return *of_views, spec.model.projector, spec.model.predictor, spec.optimizer.weight_decay
+
+
+@pytest.mark.parametrize(
+    ("dataset", "is_toy"), [("digits", True), ("pets-synthetic", True), ("cifar10", False), ("imagenet", False)]
+)
+def test_the_values_for_the_digits_apply_only_to_toy_datasets(dataset: str, is_toy: bool) -> None:
+    expected = list_tuned_values("byol", profile="laptop" if is_toy else "imagenet")
+    assert list_tuned_values("byol", data=dataset, evaluate="linear") == expected
+    assert list_tuned_values("byol", grid={"dataset": [dataset]}) == expected
+    assert list_tuned_values(write_recipe({"dataset": dataset})) == expected
+    (spec,) = list_specs("byol", data=dataset)
+    assert (spec.model.encoder, spec.data.image_size) == ("resnet_tiny", 16)
+    assert (spec.schedule.epochs, spec.schedule.batch_size) == (40, 128)
+
+
+def test_the_optimal_predictor_has_fewer_outputs_than_the_batch_on_real_images() -> None:
+    solved = [spec for spec in list_specs("extras", data="cifar10") if spec.objective.predictor_fit != "learned"]
+    assert len(solved) == 3
+    assert all(spec.model.projector[-1] < spec.bn_batch_size for spec in solved)
