@@ -34,7 +34,7 @@ def describe_tables() -> dict[str, str]:
     lines = {}
     for table in table_layout_ids():
         if table in with_runs:
-            lines[f"table{table}"] = read_table(table).question
+            lines[f"table{table}"] = read_table(table).display.question
         else:
             lines[f"table{table}"] = read_table_layout(table, ()).caption
     return lines

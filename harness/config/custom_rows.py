@@ -88,7 +88,7 @@ def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Itera
             if name in names:
                 raise experiment.error("methods", f"two rows would be named {row_id}; rename a file")
             names.add(name)
-            label = experiment.labels.get(row_id, row.title)
+            label = experiment.display.labels.get(row_id, row.title)
             of_row = overruled[row.reference]
             custom = CustomCell(cell.name, row_id, label, column, rank == 0, row.method, row.recipe, of_row)
             yield replace(_repeat_cell(experiment, cell, row), name=name, row=name), custom

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from typing import Any, Literal
 
 import yaml
 
+from harness.config.display import Display
 from harness.config.method_names import BUILT_IN_METHODS, list_methods, resolve_short_names
 from harness.config.names import (
     EXPERIMENT_FILE,
@@ -89,8 +90,26 @@ class CellEntry:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Origin:
+    """Where an experiment came from. Its file does not contain this.
+
+    Attributes:
+        places: the file and line, or the option, that each dotted key comes from.
+        files: the paths of the user's files that declare the experiment.
+        was_saved: whether the experiment was loaded by name from the saved experiments.
+        imports: the encoders that the user's recipes name, once they have been imported.
+
+    """
+
+    places: dict[str, str] = field(default_factory=dict)
+    files: tuple[str, ...] = ()
+    was_saved: bool = False
+    imports: Imports = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
 class Experiment:
-    """The content of an experiment's YAML file, which may begin with `extends:` and a table or another file.
+    """What an experiment runs. Its YAML file has these keys and the keys of `Display`, and may begin with `extends:`.
 
     The rows come from `cells`, `methods` and `encoders`. `set`, `data`, `grid` and `paired` apply to every row that has
     the given settings. Evaluation settings have the prefix `evaluate.`.
@@ -111,33 +130,19 @@ class Experiment:
         paired: lists or ranges of equal length, which are zipped rather than crossed.
         row_combinations: additional combinations for individual rows, by row id. They are appended to `paired`.
         values: `profile` lets the profile scale down recipes and cells; `recipe` uses them unchanged.
-        test: which combinations of each row show test results: the best (`chosen`), `all` or `none`.
         search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
         snapshot_every: the number of epochs between two snapshots of each pretraining run's encoder; 0 for none.
-        labels: display names for settings, values, methods, encoders, cells, evaluations and metrics.
-        caption: replaces the table's caption. The epochs, data, evaluation and seeds then appear only in the notes.
-        legend, notes: lines to print below the table, and lines for the notes file.
-        baseline: the cell, method or encoder against which paired differences are computed.
-        differences: whether the table has a column with the paired differences.
-        plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).
-        matrix: whether to show the last grid's values as columns. With a single grid, the methods are the columns.
-        wide: whether the table spans both columns of a two-column paper.
-        published, source: each cell's published test result (or several, by metric), and the source of these results.
         custom_cells: maps the BYOL cells that are copied for `methods` and `encoders` to their new ids, cheapest first.
             A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
         custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
         custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
-        imports: the encoders that the user's recipes name, once they have been imported.
         seed_count: the number of seeds that the current command requests; not saved.
-        origins: the file and line, or the option, that each dotted key comes from.
-        files: the paths of the user's files that declare the experiment.
-        was_saved: whether the experiment was loaded by name from the saved experiments.
+        display, origin: how the results are shown, and where the experiment came from.
 
     """
 
     name: str = ""
     table: str = ""
-    question: str = ""
     recipe: str = ""
     evaluate: str | tuple[str, ...] = DEFAULT_EVALUATION
     seeds: tuple[int, ...] = (0,)
@@ -152,28 +157,14 @@ class Experiment:
     paired: dict[str, Any] = field(default_factory=dict)
     row_combinations: dict[str, tuple[dict[str, Any], ...]] = field(default_factory=dict)
     values: Literal["profile", "recipe"] = "profile"
-    test: Literal["chosen", "all", "none"] = "chosen"
     search: SearchConfig | None = None
     snapshot_every: NonNegativeInt | None = None
-    labels: dict[str, str] = field(default_factory=dict)
-    caption: str = ""
-    baseline: str = ""
-    differences: bool = False
-    plus_minus: Literal["range", "std"] = "range"
-    matrix: bool = False
-    wide: bool = False
-    legend: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
-    published: dict[str, float | dict[str, float]] = field(default_factory=dict)
-    source: str = ""
     custom_cells: dict[str, str] = field(default_factory=dict)
     custom_needs_method: bool = False
     custom_fixed: tuple[str, ...] = ()
-    imports: Imports = field(default_factory=dict, compare=False, repr=False)
     seed_count: int | None = field(default=None, compare=False)
-    origins: dict[str, str] = field(default_factory=dict, compare=False, repr=False)
-    files: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    was_saved: bool = field(default=False, compare=False, repr=False)
+    display: Display = field(default_factory=Display)
+    origin: Origin = field(default_factory=Origin, compare=False, repr=False)
 
     @property
     def id(self) -> str:
@@ -205,13 +196,6 @@ class Experiment:
         return tuple(dict.fromkeys(settings))
 
     @property
-    def texts(self) -> dict[str, str]:
-        """Return the user's labels, legend and caption, by dotted key."""
-        texts = {f"labels.{name}": text for name, text in self.labels.items()}
-        texts |= {f"legend[{number}]": line for number, line in enumerate(self.legend)}
-        return texts | {"caption": self.caption}
-
-    @property
     def trained_methods(self) -> tuple[str, ...]:
         """Return the methods that get a row, including `recipe` if no cell or method builds on it."""
         recipes = [find_recipe(method, self.recipe) for method in self.methods]
@@ -231,7 +215,7 @@ class Experiment:
     def has_protocol(self) -> bool:
         """Return whether the rows reproduce published results, so that every deviation must be marked."""
         only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
-        return bool(self.cells or self.published or only_evaluates) and not self.varied
+        return bool(self.cells or self.display.published or only_evaluates) and not self.varied
 
     def as_sweep(self) -> Experiment:
         """Convert a search to a sweep over its trials. Return any other experiment unchanged."""
@@ -243,15 +227,31 @@ class Experiment:
             paired[setting] = [trial[setting] for trial in trials]
         origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
         pointer = f"The test result of each method's best trial is in the table {name_best(self.name)}."
-        return replace(
-            self,
-            search=None,
-            evaluate=self.evaluations[0],  # the other evaluations are run only for the best trials
-            paired=paired,
-            test="none",
-            legend=(*self.legend, pointer),
-            origins=self.origins | origins,
-        )
+        # the other evaluations are run only for the best trials
+        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired)
+        sweep = sweep.with_display(test="none", legend=(*self.display.legend, pointer))
+        return sweep.with_origin(places=self.origin.places | origins)
+
+    def with_display(self, **changes: Any) -> Experiment:
+        return replace(self, display=replace(self.display, **changes))
+
+    def with_origin(self, **changes: Any) -> Experiment:
+        return replace(self, origin=replace(self.origin, **changes))
+
+    def list_keys(self) -> dict[str, Any]:
+        """Return the value of every key that the experiment's file may have."""
+        names = [one.name for one in fields(self) if one.compare and one.name != "display"]
+        return {name: getattr(self, name) for name in names} | vars(self.display)
+
+    def with_keys(self, values: Mapping[str, Any]) -> Experiment:
+        shown = {key: value for key, value in values.items() if key in vars(self.display)}
+        return replace(self.with_display(**shown), **{key: values[key] for key in values.keys() - shown})
+
+    def map_keys(self, convert: Callable[[dict[str, Any]], Mapping[str, Any]]) -> Experiment:
+        """Apply a function to the keys of the experiment's file, given as plain data."""
+        data = asdict(self)
+        plain = data | data["display"]
+        return self.with_keys(_parse_keys(convert({key: plain[key] for key in self.list_keys()})))
 
     def select_seeds(self, count: int | None) -> tuple[int, ...]:
         """Return the first `count` seeds, continuing after the largest seed if there are too few."""
@@ -263,7 +263,7 @@ class Experiment:
 
     def where(self, key: str) -> str:
         """Return the origin (file and line, or option) of a dotted key or of its nearest enclosing section."""
-        return self.origins.get(find_nearest_key(key, self.origins), self.name)
+        return self.origin.places.get(find_nearest_key(key, self.origin.places), self.name)
 
     def find_place(self, setting: str) -> str:
         """Return the dotted key under which the experiment has a setting, such as `grid.objective.beta`."""
@@ -282,8 +282,8 @@ class Experiment:
 
         A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
         """
-        located = replace(self, origins={**self.origins, **origins})  # so that errors point to the changed lines
-        known = [one.name for one in fields(self) if one.compare]
+        located = self.with_origin(places={**self.origin.places, **origins})  # so that errors name the changed lines
+        known = self.list_keys()
         for key in changes:
             if key not in known:
                 raise located.error(str(key), unknown_name_message(key, ["extends", *known]))
@@ -302,12 +302,13 @@ class Experiment:
             if isinstance(over, dict):
                 changes["search"]["over"] = kept.search.over | over
         try:
-            parsed = from_dict(Experiment, changes)
+            parsed = _parse_keys(changes)
         except StructureError as error:
             raise located.error(error.key, error.problem) from None
 
-        merged = {key: _merge_values(key, getattr(kept, key), getattr(parsed, key)) for key in changes}
-        return replace(kept, **merged, origins=self.origins | _renumber_cells(origins, len(self.cells)))
+        earlier = kept.list_keys()
+        merged = kept.with_keys({key: _merge_values(key, earlier[key], parsed[key]) for key in changes})
+        return merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
 
     def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
         """Return the experiment without the settings that now belong to other sections, such as `grid`."""
@@ -337,10 +338,17 @@ class Experiment:
         """Return the content of the experiment's file, omitting defaults and values inherited from its table."""
         base = find_base(self) or Experiment()
         data: dict[str, Any] = {"extends": base.name} if base.name else {}
-        data |= _list_changed_fields(replace(self, cells=base.cells), base)
+        data |= _list_changed(replace(self, cells=base.cells).list_keys(), base.list_keys())
         if further_cells := self.cells[len(base.cells) :]:
-            data["cells"] = [_list_changed_fields(cell, CellEntry(id="")) for cell in further_cells]
+            data["cells"] = [_list_changed(vars(cell), vars(CellEntry(id=""))) for cell in further_cells]
         return dict(json.loads(json.dumps(data, default=asdict)))
+
+
+def _parse_keys(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the keys of a file to the types of `Experiment` and `Display`."""
+    shown = {key: value for key, value in data.items() if key in vars(Display())}
+    experiment = from_dict(Experiment, {key: value for key, value in data.items() if key not in shown})
+    return replace(experiment, display=from_dict(Display, shown)).list_keys()
 
 
 def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
@@ -355,9 +363,8 @@ def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
     return found
 
 
-def _list_changed_fields(value: Any, usual: Any) -> dict[str, Any]:
-    names = [one.name for one in fields(value) if one.compare]
-    return {name: getattr(value, name) for name in names if getattr(value, name) != getattr(usual, name)}
+def _list_changed(values: Mapping[str, Any], usual: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in values.items() if value != usual[key]}
 
 
 def _merge_values(key: str, old: Any, new: Any) -> Any:
@@ -401,7 +408,7 @@ def check_experiment(experiment: Experiment) -> None:
         raise experiment.error("cells", "must declare at least one cell")
     _check_evaluations(experiment)
     _check_search(experiment)
-    if experiment.published and not experiment.source:
+    if experiment.display.published and not experiment.display.source:
         raise experiment.error("published", "needs `source`, the publication that reports these numbers")
     _check_texts(experiment)
 
@@ -427,9 +434,9 @@ def _check_search(experiment: Experiment) -> None:
 
 
 def _check_texts(experiment: Experiment) -> None:
-    texts = experiment.texts
-    texts["source"] = experiment.source
-    texts["notes"] = " ".join(experiment.notes)
+    texts = experiment.display.texts
+    texts["source"] = experiment.display.source
+    texts["notes"] = " ".join(experiment.display.notes)
     texts["methods"] = " ".join(experiment.methods)
     for key, text in texts.items():
         if escape_controls(text) != text or "\n" in text:
@@ -484,7 +491,7 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
             recipes[find_recipe(entry.method or recipe, recipe)] = one.where("recipe" if one.recipe else "methods")
             overrides += [*entry.set.items(), *entry.grid.items()]
         named = [*one.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
-        if (one.data or one.evaluate_on) and "evaluate" not in one.origins:
+        if (one.data or one.evaluate_on) and "evaluate" not in one.origin.places:
             named.append(CUSTOM_DATA_EVALUATION)
         evaluations |= {name: one.where("evaluate") for name in named if name != NO_EVALUATION}
         overrides += [*one.set.items(), *one.grid.items(), *one.paired.items()]
@@ -520,7 +527,7 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     check_experiment_name(experiment)
     if is_saved:
         return experiment
-    return replace(experiment, files=(*base.files, str(document.path)))
+    return experiment.with_origin(files=(*base.origin.files, str(document.path)))
 
 
 def locate_input(document: YamlDocument, key: str, word: str) -> str:
@@ -579,7 +586,7 @@ def read_saved(name: str) -> Experiment | None:
         return None
     remember_datasets(read_saved_datasets(name))
     try:
-        return replace(read_experiment(folder / EXPERIMENT_FILE), name=name, was_saved=True)
+        return replace(read_experiment(folder / EXPERIMENT_FILE), name=name).with_origin(was_saved=True)
     except ConfigError as error:
         raise ConfigError(str(error), "correct the saved file, or repeat the command that created it") from None
 

@@ -60,7 +60,7 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
     uses = Counter(derived.values())
     titles = {}
     for setting, title in derived.items():
-        titles[setting] = experiment.labels.get(setting, title if uses[title] == 1 else setting)
+        titles[setting] = experiment.display.labels.get(setting, title if uses[title] == 1 else setting)
     return titles
 
 
@@ -77,7 +77,7 @@ def title_evaluation(experiment: Experiment, evaluation: str, configs: Mapping[s
     heading = headings.pop(evaluation, "")
     if not heading or heading in headings.values():
         heading = name.replace("_", " ").capitalize()
-    return experiment.labels.get(name, heading)
+    return experiment.display.labels.get(name, heading)
 
 
 def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
@@ -89,7 +89,7 @@ def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
     elif method in METHOD_TITLES and cell.row not in FILE_TITLES and (cell.row == cell.recipe or not words):
         variant = " ".join(word for word in words if not _SCALE_WORD.fullmatch(word))
         derived = ", ".join(filter(None, (METHOD_TITLES[method], variant)))
-    return experiment.labels.get(cell.row, derived)
+    return experiment.display.labels.get(cell.row, derived)
 
 
 def read_row_values(
@@ -102,13 +102,13 @@ def read_row_values(
     cells = [cell for cell in cells if not is_before_training(cell.name)]
     titles = {cell.row: title_row(experiment, cell) for cell in cells}
     trained = {cell.row: used[cell.name] for cell in cells if not (cell.imported or cell.row in paper_names)}
-    titles |= {row: experiment.labels.get(row, name) for row, name in paper_names.items()}
+    titles |= {row: experiment.display.labels.get(row, name) for row, name in paper_names.items()}
     titles |= _tell_methods_apart(experiment, titles, trained)
     rows: dict[str, dict[str, SettingLabel]] = {}
     for cell in cells:
         method = titles[cell.row]
         if cell.trial:
-            method = experiment.labels.get(cell.main_cell, method)
+            method = experiment.display.labels.get(cell.main_cell, method)
         rows[cell.name] = {METHOD_COLUMN: method, **_label_varied_values(experiment, cell, used[cell.name])}
     return rows
 
@@ -128,11 +128,11 @@ def _label_varied_values(
     if ENCODER in overrides and f"{DEFINITION}.kind" in used:  # two files may build networks of the same class
         values[ENCODER] = value_to_label(overrides[ENCODER])
     if weights := overrides.get(WEIGHTS):
-        values[WEIGHTS] = experiment.labels.get(short_name(weights), read_description(str(weights)).title)
+        values[WEIGHTS] = experiment.display.labels.get(short_name(weights), read_description(str(weights)).title)
     for name, value in values.items():
         if isinstance(value, str):
             words = value.replace("_", " ") if name.startswith(("objective.", "data.views")) else value
-            values[name] = experiment.labels.get(value, words)
+            values[name] = experiment.display.labels.get(value, words)
     return values
 
 
@@ -181,7 +181,7 @@ def name_cells(
             continue
         row = rows[cell.name]
         values = ""
-        if cell.trial and cell.main_cell not in experiment.labels:
+        if cell.trial and cell.main_cell not in experiment.display.labels:
             values = describe_values(
                 {titles[setting]: row[setting] for setting in titles if setting in cell.combination}
             )
@@ -193,7 +193,7 @@ def name_cells(
 def _name_cell_before_training(experiment: Experiment, cell: DeclaredCell) -> str:
     weights = cell.find_value(WEIGHTS)
     title = f"Before: {read_description(str(weights)).title}" if weights else UNTRAINED_TITLE
-    return experiment.labels.get(cell.main_cell, title)
+    return experiment.display.labels.get(cell.main_cell, title)
 
 
 def describe_values(values: Mapping[str, Any]) -> str:

@@ -140,12 +140,13 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         if first_seed < 0:
             raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
         changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
-    if target.was_saved and not target.cells and "methods" in changes:
+    if target.origin.was_saved and not target.cells and "methods" in changes:
         added = [find_recipe(method, target.recipe) for method in changes["methods"]]
         if target.recipe not in added:  # adding a method must not remove the recipe's row
             target = replace(target, methods=target.trained_methods)
     experiment = target.extend(changes, origins)
-    experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
+    labels = experiment.display.labels
+    experiment = experiment.with_display(labels={name: text for name, text in labels.items() if text})
     if "encoders" in changes and count is None and first_seed is None:
         experiment = use_finished_seeds(experiment)
     if search := experiment.search:
@@ -158,7 +159,7 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         experiment = replace(experiment, seeds=seeds, seed_count=count)
     if changes.keys() - DISPLAY_KEYS or not target.name:
         check_experiment(experiment)
-        name = target.name if target.was_saved else _name_experiment(target, experiment)
+        name = target.name if target.origin.was_saved else _name_experiment(target, experiment)
         experiment = replace(experiment, name=changes.get("name") or name)
         check_experiment_name(experiment)
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
@@ -175,7 +176,7 @@ def use_finished_seeds(experiment: Experiment) -> Experiment:
 def choose_probe(experiment: Experiment) -> Experiment:
     """Default to the logistic probe on custom data, because the paper's linear probe is tuned for ImageNet."""
     facts = find_dataset(experiment.evaluate_on or experiment.data or "", data_folder())
-    is_named = "evaluate" in experiment.origins or experiment.evaluate != DEFAULT_EVALUATION
+    is_named = "evaluate" in experiment.origin.places or experiment.evaluate != DEFAULT_EVALUATION
     if facts and facts.is_custom and not is_named:
         return replace(experiment, evaluate=CUSTOM_DATA_EVALUATION)
     return experiment

@@ -107,9 +107,8 @@ class FileCopies:
 
     def refer_to_copies(self, experiment: Experiment, folder: Path) -> Experiment:
         """Return an experiment that refers to the copies in `folder`, and no longer depends on the originals."""
-        self.imports = self.imports | experiment.imports
-        data = self.add_files(asdict(replace(experiment, origins={}, files=(), imports={})), f"{folder}/")
-        return replace(from_dict(Experiment, data), origins=experiment.origins)
+        self.imports = self.imports | experiment.origin.imports
+        return experiment.map_keys(lambda keys: self.add_files(keys, f"{folder}/")).with_origin(files=(), imports={})
 
 
 def experiment_folder(experiment: Experiment, variant: str) -> Path:
@@ -123,7 +122,7 @@ def list_changes(experiment: Experiment) -> list[str] | None:
     file = experiments_folder() / experiment.name / EXPERIMENT_FILE
     if not (shared_path_exists(file.parent) and shared_path_exists(file)):
         return None
-    now = FileCopies(experiment.imports).add_files(experiment.to_dict())
+    now = FileCopies(experiment.origin.imports).add_files(experiment.to_dict())
     try:
         # the user may have spelled out defaults, or copied the folder
         before = FileCopies().add_files(replace(read_experiment(file), name=experiment.name).to_dict())
@@ -156,13 +155,13 @@ def list_own_texts(experiment: Experiment) -> list[str]:
 
     Other text is untrusted, because it may come from a results file, from MLflow, or from a file that was never run.
     """
-    texts = {key: text for key, text in experiment.texts.items() if text}
+    texts = {key: text for key, text in experiment.display.texts.items() if text}
     saved: Collection[str] = ()
     file = experiments_folder() / experiment.name / EXPERIMENT_FILE
     if texts and shared_path_exists(file.parent) and shared_path_exists(file):
         with suppress(ConfigError):  # trust nothing in a damaged definition
-            saved = read_experiment(file).texts.values()
-    return [text for key, text in texts.items() if text in saved or experiment.origins.get(key) in _TEXT_OPTIONS]
+            saved = read_experiment(file).display.texts.values()
+    return [text for key, text in texts.items() if text in saved or experiment.origin.places.get(key) in _TEXT_OPTIONS]
 
 
 def describe_saving(experiment: Experiment) -> str:
@@ -181,7 +180,7 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
     Return the backup of the previous definition, or None if no definition was replaced.
     """
     folder = experiments_folder() / experiment.name
-    copies = FileCopies(experiment.imports)
+    copies = FileCopies(experiment.origin.imports)
     definition = format_yaml(copies.add_files(experiment.to_dict())).encode()
     with ExitStack() as stack:
         try:
@@ -234,9 +233,9 @@ def _withdraw_winners(folder: Path) -> None:
 
 def _list_own_files(experiment: Experiment) -> dict[str, Original]:
     """Return the user's files that declare an experiment, or that declared it when it was saved."""
-    if experiment.was_saved:
+    if experiment.origin.was_saved:
         return _read_originals(experiments_folder() / experiment.name, EXPERIMENT_FILE)
-    return {file: Original(EXPERIMENT_FILE, _hash_file(Path(file))) for file in experiment.files}
+    return {file: Original(EXPERIMENT_FILE, _hash_file(Path(file))) for file in experiment.origin.files}
 
 
 def _read_originals(folder: Path, copy: str) -> dict[str, Original]:

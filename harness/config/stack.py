@@ -79,7 +79,7 @@ class StackReader:
     """Stacks the layers of the cells of an experiment; each file is read once."""
 
     def __init__(self, experiment: Experiment) -> None:
-        self._imports = experiment.imports
+        self._imports = experiment.origin.imports
         self._overrides = [*experiment.set.items(), *experiment.grid.items(), *experiment.paired.items()]
         self._files: dict[tuple[FileKind, str, str], dict[str, Layer]] = {}
         self._read_preset = cache(read_preset)

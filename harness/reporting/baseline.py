@@ -27,7 +27,7 @@ def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
     The baseline is a cell, a row, or a word in several row ids. Rows are then matched on the rest of the id: `simclr`
     compares `linear_byol_dtd` with `linear_simclr_dtd`, or with the reproduction `linear_simclr_repro_dtd`.
     """
-    name = expansion.experiment.baseline
+    name = expansion.experiment.display.baseline
     if not name:
         return {}
     rows = [cell.row for cell in expansion.declared.values() if not is_before_training(cell.name)]
@@ -55,7 +55,7 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     Trials whose test results are never shown are not compared.
     """
     experiment = expansion.experiment
-    if experiment.test == "none":
+    if experiment.display.test == "none":
         return []
     cells = expansion.declared
     measured = [number for number in numbers.values() if number.cell in cells and number.seeds_required]
@@ -63,7 +63,7 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     by_place = defaultdict[tuple[str | None, str, str], list[CellNumber]](list)
     for number in scores:
         cell = cells[number.cell]
-        if experiment.baseline not in cells or cell.main_cell == experiment.baseline:
+        if experiment.display.baseline not in cells or cell.main_cell == experiment.display.baseline:
             by_place[cell.row, _name_further_evaluation(cell), number.metric].append(number)
 
     partners = match_baseline_rows(expansion)
@@ -95,7 +95,7 @@ def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFram
     """Add columns for each seed's difference from the baseline, and for the mean difference and its interval."""
     differences = {}
     for expansion in expansions:
-        if expansion.experiment.baseline:
+        if expansion.experiment.display.baseline:
             numbers = summarize_seeds(frame[frame["experiment"] == expansion.name])
             scores = {place: number for place, number in numbers.items() if find_metric(number.metric)}
             for difference in compare_with_baseline(expansion, scores):

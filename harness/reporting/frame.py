@@ -180,9 +180,9 @@ def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]
     rule applies to the snapshots of a run.
     """
     experiment = expansion.experiment
-    if experiment.test == "none":
+    if experiment.display.test == "none":
         return set(expansion.cells)
-    if experiment.test == "all" or not expansion.has_rivals:
+    if experiment.display.test == "all" or not expansion.has_rivals:
         return set()
     scores = score_cells(expansion, frame)
     hidden = set()

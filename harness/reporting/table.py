@@ -336,7 +336,7 @@ def build_table(
 
     table = _add_settings(Table(layout, expansion.profile, numbers, untrained), expansion)
     table = _add_runs(table, expansion, results)
-    if expansion.experiment.baseline:
+    if expansion.experiment.display.baseline:
         table = _add_differences(table, expansion)
     return table
 
@@ -356,7 +356,7 @@ def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) ->
                 number,
                 at_paper_scale=cell not in scaled,
                 is_toy=cell in on_toy_data,
-                shows_std=expansion.experiment.plus_minus == "std",
+                shows_std=expansion.experiment.display.plus_minus == "std",
             )
     return known
 
@@ -575,8 +575,8 @@ def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
     methods = dict(names)  # a method's name is enough if it is unambiguous
     if layout.row_names:
         methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in expansion.row_values.items()}
-    baseline_names = names if experiment.baseline in expansion.declared else methods
-    which_simclr = layout.simclr if experiment.baseline == "simclr" else ""
+    baseline_names = names if experiment.display.baseline in expansion.declared else methods
+    which_simclr = layout.simclr if experiment.display.baseline == "simclr" else ""
 
     differences = {}
     main: dict[str, Difference] = {}
@@ -599,7 +599,7 @@ def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
     return replace(
         table,
         differences=differences,
-        shows_differences=experiment.differences,
+        shows_differences=experiment.display.differences,
         conclusions=conclusions,
         simclr_variant=which_simclr,
     )

@@ -55,10 +55,10 @@ def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[
 
 def resolve_best_baseline(expansion: ExpandedTable, results: Results) -> ExpandedTable:
     """Replace the baseline `best` with the best cell, or with no baseline if the best cell is not yet known."""
-    if expansion.experiment.baseline != BEST_CELL:
+    if expansion.experiment.display.baseline != BEST_CELL:
         return expansion
     best = find_winners(expansion, read_scores(expansion, results)).get(BEST_CELL, "")
-    return replace(expansion, experiment=replace(expansion.experiment, baseline=best))
+    return replace(expansion, experiment=expansion.experiment.with_display(baseline=best))
 
 
 def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -94,7 +94,7 @@ class Importer:
             located = {setting: locate_input(document, setting, word) for setting, word in words.items()}
             names = self._import_encoders({"set": located}, self.executes_in_recipes)["set"]
             imports[str(document.path)] = {word: names[setting] for setting, word in words.items()}
-        return replace(experiment, imports=imports)
+        return experiment.with_origin(imports=imports)
 
     def _import_encoders(self, data: Mapping[str, Any], executes: bool) -> dict[str, Any]:
         names = {}
@@ -263,12 +263,12 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
     followed = set()
     while waiting:
         experiment = waiting.pop(0)
-        if experiment.was_saved:
+        if experiment.origin.was_saved:
             warn_of_changed_files(experiment)
         for key, reference in _list_inputs(experiment):
             name = reference.removeprefix(IMPORT_PREFIX)
             if key in IMAGE_KEYS:
-                if experiment.was_saved:
+                if experiment.origin.was_saved:
                     _warn_if_images_changed(reference)
             elif reference not in ENCODER_NAMES and name in imports:
                 described = read_description(name)
@@ -278,7 +278,7 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
                     followed.add(source)
                     _warn_if_runs_changed(described, experiment)
                     waiting += filter(None, [read_saved(address.partition(":")[0])])
-                elif experiment.was_saved and not described.runs:
+                elif experiment.origin.was_saved and not described.runs:
                     warn_if_source_changed(name)
 
 
@@ -292,7 +292,7 @@ def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
 
     map_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS), collect)
     for document in read_recipe_documents(experiment):
-        imported = experiment.imports.get(str(document.path), {})
+        imported = experiment.origin.imports.get(str(document.path), {})
         inputs += [(key, imported.get(word, word)) for key, word in list_encoders(document).items()]
     return inputs
 

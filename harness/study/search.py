@@ -32,20 +32,22 @@ def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results
     labelled.update(cell.row for cell in trials.declared.values())
     for combination in combinations.values():
         labelled.update(map(short_name, combination.values()))
-    baseline = trials.declared.get(experiment.baseline)
+    baseline = trials.declared.get(experiment.display.baseline)
     first_seed = max(experiment.seeds) + 1
-    return replace(
+    best = replace(
         experiment,
         name=name_best(experiment.name),
         search=None,
         row_combinations={row: (combination,) for row, combination in combinations.items()},
         seeds=tuple(range(first_seed, first_seed + search.seeds)),
+    )
+    return best.with_display(
         test="chosen" if trials.snapshot_groups else "all",
-        baseline=baseline.row if baseline else experiment.baseline,
+        baseline=baseline.row if baseline else experiment.display.baseline,
         caption="",
-        legend=(*experiment.legend, _describe_search(search, trials)),
-        notes=(*experiment.notes, *describe_edges(trials, winners)),
-        labels={name: text for name, text in experiment.labels.items() if name in labelled},
+        legend=(*experiment.display.legend, _describe_search(search, trials)),
+        notes=(*experiment.display.notes, *describe_edges(trials, winners)),
+        labels={name: text for name, text in experiment.display.labels.items() if name in labelled},
     )
 
 

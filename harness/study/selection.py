@@ -5,7 +5,7 @@ from __future__ import annotations
 import fnmatch
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -45,7 +45,7 @@ from harness.config.options import (
 )
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
-from harness.core.from_dict import from_dict, unknown_name_message
+from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words, pluralize, print_notice
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
@@ -403,11 +403,10 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
         experiment_keys = "an experiment has `recipe`, `methods`, `encoders`, `cells` or `extends`"
         raise root.error("", f"is neither a recipe nor an experiment; {recipe}; {experiment_keys}")
     experiment = read_experiment(Path(path))
-    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs are already imported
+    if not experiment.origin.files:  # an earlier definition of a saved experiment, whose inputs are already imported
         return experiment
-    imported = importer.import_inputs(asdict(replace(experiment, origins={})))
-    experiment = choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
-    return experiment if "seeds" in experiment.origins else use_finished_seeds(experiment)
+    experiment = choose_probe(experiment.map_keys(importer.import_inputs))
+    return experiment if "seeds" in experiment.origin.places else use_finished_seeds(experiment)
 
 
 def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
@@ -531,7 +530,7 @@ def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
 def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
     """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without a baseline."""
     for expansion in expansions:
-        name = expansion.experiment.baseline
+        name = expansion.experiment.display.baseline
         if name in ("", BEST_CELL) or match_baseline_rows(expansion):
             continue
         rows = dict.fromkeys(cell.row for cell in expansion.declared.values())
@@ -539,7 +538,9 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
         if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
             problem = f"{name} is the only method; name one of its cells, such as {expansion.cells[0]}"
         raise expansion.experiment.error("baseline", problem)
-    if expansions and all(one.experiment.differences and not one.experiment.baseline for one in expansions):
+    if expansions and all(
+        one.experiment.display.differences and not one.experiment.display.baseline for one in expansions
+    ):
         raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
 
 
@@ -550,7 +551,7 @@ def _check_source_seeds(expansion: ExpandedTable) -> None:
     if experiment.trained_methods or experiment.seeds_of == "evaluation" or is_test_of_search:
         return
     first = experiment.seeds[0]
-    is_stated = experiment.files and "seeds" in experiment.origins and not experiment.table
+    is_stated = experiment.origin.files and "seeds" in experiment.origin.places and not experiment.table
     wanted = experiment.seed_count or (len(experiment.seeds) if is_stated else 1)
     for described in map(read_description, experiment.encoders):
         usable = [seed for seed in described.runs if seed >= first]

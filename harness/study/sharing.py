@@ -201,7 +201,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
-    return replace(experiment, was_saved=True, files=()), datasets
+    return experiment.with_origin(was_saved=True, files=()), datasets
 
 
 def _write_files(definition: Definition, folder: Path) -> None:

@@ -249,7 +249,7 @@ def _name_metric(name: str) -> str:
 def _hides_test_results(expansion: ExpandedTable) -> bool:
     """Return whether to omit test metrics, because sorting a sweep by them would select on the test split."""
     experiment = expansion.experiment
-    return experiment.test == "none" or (experiment.test != "all" and expansion.has_rivals)
+    return experiment.display.test == "none" or (experiment.display.test != "all" and expansion.has_rivals)
 
 
 def _measure_log(log: MetricLog) -> int:

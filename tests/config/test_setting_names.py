@@ -214,7 +214,7 @@ def test_a_mistake_after_a_short_name_is_located_in_its_line() -> None:
 
 def test_a_label_can_use_the_short_name_of_a_varied_setting() -> None:
     sweep = harness.experiment("byol", grid={"objective.tau_base": [0.5, 0.9]})
-    assert harness.experiment(sweep, labels={"tau": "Decay"}).labels == {"objective.tau_base": "Decay"}
+    assert harness.experiment(sweep, labels={"tau": "Decay"}).display.labels == {"objective.tau_base": "Decay"}
 
 
 def test_no_option_shadows_a_pretraining_setting() -> None:

@@ -97,7 +97,7 @@ def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
 
 def count_trials(name: str) -> dict[str, str]:
     """Return the number of trials that the legend of an experiment states for each method."""
-    line = find_experiment(name).legend[0]
+    line = find_experiment(name).display.legend[0]
     whole_numbers = re.findall(r"(?<![\d.])\d+(?!\.?\d| - )", line)  # but not the 1 of `1 - tau`
     return dict(zip(re.findall("BYOL|SimCLR", line), whole_numbers, strict=True))
 
@@ -123,7 +123,7 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     assert expand_table("a-best", "laptop").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
     assert re.findall(r"\d+", Study("a").plan().notes[-1]) == ["2", "2"], "two winners, with two seeds each"
     assert count_trials("a-best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
-    legend = find_experiment("a-best").legend[0]
+    legend = find_experiment("a-best").display.legend[0]
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
@@ -203,7 +203,7 @@ def test_the_legend_counts_the_trials_that_were_made() -> None:
 @pytest.mark.usefixtures("executed")
 def test_the_best_combination_keeps_the_label_of_its_method() -> None:
     Study(method="simclr", labels={"simclr": "Theirs"}, over={"optimizer.base_lr": [0.1, 0.2]}, name="mine").run()
-    assert find_experiment("mine-best").labels == {"simclr": "Theirs"}
+    assert find_experiment("mine-best").display.labels == {"simclr": "Theirs"}
 
 
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:

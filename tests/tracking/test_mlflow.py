@@ -574,7 +574,7 @@ def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monke
 
 @pytest.mark.soak
 def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
-    best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None, test="all")
+    best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None).with_display(test="all")
     save_experiment(best, expand_experiment(best, "laptop"))
     add_to_index(site.home, expand_experiment(replace(best, seed_count=2), "laptop"))
     assert main(SYNC) == 0

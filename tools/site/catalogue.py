@@ -55,7 +55,7 @@ def compose_catalogue() -> str:
             all_runs.update({run.key: run for run in runs})
             datasets = ", ".join(dict.fromkeys(run.dataset for run in runs))
             hours = format_range(total_device_hours(runs))
-            question = read_table(table).question
+            question = read_table(table).display.question
             rows.append(f"| `make table{table}` | {question} | {datasets} | {len(expansion.seeds)} | {hours} |")
 
     lines = [INTRODUCTION.format(total=format_range(total_device_hours(all_runs.values()))), *rows, FIGURES_HEAD]

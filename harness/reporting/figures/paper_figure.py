@@ -108,7 +108,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
         caption += f". Our setup: {', '.join(facts)}."
     forms = set(ours["form"][ours["low"] < ours["high"]])
     if "points" in forms:
-        is_std = plot.expansions[first].experiment.plus_minus == "std"
+        is_std = plot.expansions[first].experiment.display.plus_minus == "std"
         caption += f" Error bars show ± {'one standard deviation' if is_std else 'half the range'}."
     if "curve" in forms:
         caption += " Bands show the range over seeds."

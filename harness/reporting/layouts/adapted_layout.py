@@ -76,7 +76,7 @@ def describe_changes(experiment: Experiment) -> str:
 
 def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[str]) -> tuple[Row, ...]:
     """Return the paper's rows and one for each added cell, with the user's labels in the first column."""
-    labels = {cell: cell.replace("_", " ") for cell in added} | expansion.experiment.labels
+    labels = {cell: cell.replace("_", " ") for cell in added} | expansion.experiment.display.labels
     for custom in expansion.custom_cells.values():  # such a row may be named like one of the paper
         labels.pop(custom.row, None)
 

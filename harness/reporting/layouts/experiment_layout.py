@@ -84,19 +84,21 @@ _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 def build_layout(expansion: ExpandedTable) -> TableLayout:
     """Return the layout of an experiment's table; raise ConfigError for an unknown name in labels or published."""
     experiment = expansion.experiment
-    if experiment.matrix and not _find_matrix_axis(expansion):
+    if experiment.display.matrix and not _find_matrix_axis(expansion):
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
     _check_rivals_can_compete(expansion)
     layout = adapt_papers_layout(expansion) or _derive_layout(add_paper_names(expansion))
-    _check_names(experiment, "labels", experiment.labels, _list_labelled_names(layout, expansion))
-    _check_names(experiment, "published", experiment.published, {cell.row for cell in expansion.declared.values()})
+    _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, expansion))
+    _check_names(
+        experiment, "published", experiment.display.published, {cell.row for cell in expansion.declared.values()}
+    )
 
     published = {}
     for replicate in expansion.replicates:
         if numbers := _read_published(experiment, replicate):
             published[replicate.cell] = numbers
-    sources = [layout.source, experiment.source] if published else [layout.source]
-    labels = experiment.labels
+    sources = [layout.source, experiment.display.source] if published else [layout.source]
+    labels = experiment.display.labels
     metrics = [column.metric for column in layout.number_columns()]
     return replace(
         layout,
@@ -104,9 +106,9 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         name=experiment.name,
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
         metric_titles=layout.metric_titles | {metric: labels[metric] for metric in metrics if metric in labels},
-        custom_caption=experiment.caption,
+        custom_caption=experiment.display.caption,
         raw_latex=_list_raw_latex(experiment),
-        wide=layout.wide or experiment.wide,
+        wide=layout.wide or experiment.display.wide,
         paper=layout.paper | published,
         source="; ".join(filter(None, sources)),
         legend=(
@@ -115,9 +117,9 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
             *_describe_varied_probes(expansion),
             *_describe_snapshots(expansion),
             *_describe_extra_seeds(layout, expansion),
-            *experiment.legend,
+            *experiment.display.legend,
         ),
-        notes=(*layout.notes, *experiment.notes),
+        notes=(*layout.notes, *experiment.display.notes),
     )
 
 
@@ -146,7 +148,7 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
 
 def _read_published(experiment: Experiment, replicate: CellReplicate) -> dict[str, PaperNumber]:
     """Return the published numbers of a cell by metric."""
-    numbers = experiment.published.get(replicate.cell)
+    numbers = experiment.display.published.get(replicate.cell)
     if numbers is None or not experiment.has_protocol:
         return {}
     if not isinstance(numbers, dict):
@@ -216,14 +218,14 @@ def _check_rivals_can_compete(expansion: ExpandedTable) -> None:
     rivals = set().union(*expansion.group_rivals())
     if _shows_trials(experiment):
         require_validation_scores(expansion, rivals, "the best trial", "use another evaluation")
-    elif experiment.test != "all":
+    elif experiment.display.test != "all":
         require_validation_scores(expansion, rivals, "the best row", "show every test result with --test all")
-    if experiment.baseline == BEST_CELL:
+    if experiment.display.baseline == BEST_CELL:
         require_validation_scores(expansion, list_rivals(expansion)[BEST_CELL], "the baseline", "name a cell")
 
 
 def _describe_snapshots(expansion: ExpandedTable) -> Iterator[str]:
-    if expansion.snapshot_groups and expansion.experiment.test == "chosen":
+    if expansion.snapshot_groups and expansion.experiment.display.test == "chosen":
         yield "The snapshots of one pretraining run count as one method."
 
 
@@ -282,7 +284,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         baseline_cells=(*unvaried, *untrained),
         validation_metric=validated.pop() if len(validated) == 1 else "",
     )
-    if experiment.matrix:
+    if experiment.display.matrix:
         layout = _arrange_matrix(layout, expansion, untrained)
     if len(experiment.evaluations) > 1:
         layout = _add_evaluations(layout, expansion)
@@ -331,7 +333,7 @@ def _find_matrix_axis(expansion: ExpandedTable) -> str:
 def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Sequence[str]) -> TableLayout:
     """Arrange the cells like Tables 16 and 22. A cell is repeated wherever the settings lead to the same runs."""
     across = _find_matrix_axis(expansion)
-    heading = expansion.experiment.labels.get(across, layout.columns[across])
+    heading = expansion.experiment.display.labels.get(across, layout.columns[across])
     columns = {name: title for name, title in layout.columns.items() if name != across}
     cells_by_labels = defaultdict[tuple[Any, ...], dict[str, str]](dict)
     groups = {}
@@ -388,7 +390,7 @@ def _title_test_metrics(layout: TableLayout, experiment: Experiment) -> dict[str
 
 def _shows_trials(experiment: Experiment) -> bool:
     """Return whether the cells are the trials of a search, which have no test results."""
-    return experiment.test == "none"
+    return experiment.display.test == "none"
 
 
 def _has_chosen_values(experiment: Experiment) -> bool:
@@ -405,7 +407,7 @@ def _choose_label_columns(expansion: ExpandedTable) -> dict[str, str]:
     if _shows_trials(experiment):
         columns[TRIAL_COLUMN] = "Trial"
     has_several_rows = len({cell.row for cell in cells}) > 1
-    has_labelled_cell = any(cell.name in experiment.labels for cell in cells)
+    has_labelled_cell = any(cell.name in experiment.display.labels for cell in cells)
     if has_several_rows or has_labelled_cell or cells[0].imported or not experiment.varied:
         columns[METHOD_COLUMN] = "Encoder" if all(cell.imported for cell in cells) else "Method"
     return columns | title_settings(experiment, experiment.varied)
@@ -434,7 +436,7 @@ def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
     compares_evaluations = len(experiment.evaluations) > 1 and not expansion.has_rivals
-    if not _can_win(expansion, replicate) or experiment.test == "all" or compares_evaluations:
+    if not _can_win(expansion, replicate) or experiment.display.test == "all" or compares_evaluations:
         return tuple(dict.fromkeys((tested, *_read_published(experiment, replicate))))
     return (validated, tested)
 
