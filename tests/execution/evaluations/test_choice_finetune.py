@@ -241,9 +241,10 @@ def test_a_retraining_that_diverges_reads_no_test_images(
             self.network.classifier.weight.data.fill_(math.nan)
         made(self, step, batch)
 
+    here = cell()  # the first test that asks for the candidates trains them
     monkeypatch.setattr(Finetuning, "update", update)
     _kill_test(monkeypatch)
-    record = cell().choose(several)
+    record = here.choose(several)
     assert (record.state, record.results) == ("diverged", {})
     chosen = record.selection["chosen"]
     assert mentions(record.error, "train+valid", chosen, 5)
