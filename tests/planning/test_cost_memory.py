@@ -140,19 +140,17 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
         one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
     )
     needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
-    images = facts.train_images // 20
+    images = facts.images("train+valid") // 20  # as in the final fit
     width = encoder.features // 20
     classes = facts.classes // 20
-    monkeypatch.setattr(logistic_solver, "CHUNK_ROWS", logistic_solver.CHUNK_ROWS // 20)
+    monkeypatch.setattr(logistic_solver, "MAX_ITERATIONS", 12)
     torch.manual_seed(0)
     features = torch.randn(images, width)
     tracker = new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})
     tracker.track_external(features)
     with tracker:
-        list(
-            fit_regularisation_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2), iterations=12)
-        )
+        list(fit_regularisation_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2)))
     found = 20**2 * float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     found += 4 * encoder.parameters
     assert found <= needed, (found, needed)

@@ -19,10 +19,10 @@ from harness.specs.metrics import MAP11, MEAN_PER_CLASS, TOP1, TOP5
 PASSES_PER_FIT = 20
 SMOKE_TEST_STRENGTHS = 2
 FOLDS = 5
-# Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
+# Each fit stores its features twice in float32 and once in float64, and 8 matrices, such as logits and gradients, with
 # a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
 BYTES_PER_FEATURE = 16
-BYTES_PER_CLASS = 15 * 8
+BYTES_PER_CLASS = 8 * 8
 
 
 @dataclass(frozen=True, kw_only=True)

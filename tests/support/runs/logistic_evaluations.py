@@ -13,14 +13,13 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.logistic.compute import LogisticEvaluation, Solver
-from harness.evaluation.logistic.solver import LogisticFit
+from harness.evaluation.logistic.solver import LogisticFit, fit_regularisation_path
 from harness.evaluation.logistic.spec import LogisticSpec, RegularisationRange
 from harness.models.resnet import ResNet
 from harness.specs.base import CentreCropData
 from harness.specs.datasets import DatasetFacts
 from harness.training import loop
 from harness.training.distributed import Ranks, world_and_rank
-from tests.support.sklearn_solver import fit_path_sklearn
 
 CPU = torch.device("cpu")
 STRENGTHS = RegularisationRange(count=4, low=1e-2, high=1e4)
@@ -77,7 +76,7 @@ class StoppingObserver:
 
 
 class CountingSolver:
-    """Wraps scikit-learn's solver and records the number of images and of regularisation strengths in each call."""
+    """Wraps the solver and records the number of images and of regularisation strengths in each call."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[int, int]] = []
@@ -86,13 +85,13 @@ class CountingSolver:
         self, values: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]
     ) -> Iterable[LogisticFit]:
         self.asked.append((len(values), len(strengths)))
-        return fit_path_sklearn(values, labels, classes, strengths)
+        return fit_regularisation_path(values, labels, classes, strengths)
 
 
 def logistic_evaluation(
     dataset: Dataset,
     folder: Path,
-    solver: Solver = fit_path_sklearn,
+    solver: Solver = fit_regularisation_path,
     told: StoppingObserver | None = None,
     **changes: Any,
 ) -> LogisticEvaluation:
