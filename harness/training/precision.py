@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 import torch
 from torch import Tensor, nn
+from torch.amp.grad_scaler import GradScaler
 
 from harness.core.devices import supports_bfloat16
 from harness.core.errors import ConfigError
@@ -68,10 +69,10 @@ def prepare_device(precision: Precision, device: torch.device) -> None:
         keep_freed_memory()
 
 
-def build_loss_scaler(precision: Precision, device: torch.device) -> torch.amp.GradScaler:
+def build_loss_scaler(precision: Precision, device: torch.device) -> GradScaler:
     """Return a GradScaler that is enabled only in float16, where it makes the CPU wait for the GPU in every step."""
     is_needed = precision == "float16"
-    return torch.amp.GradScaler(device.type, INITIAL_SCALE, growth_interval=GROWTH_INTERVAL, enabled=is_needed)
+    return GradScaler(device.type, INITIAL_SCALE, growth_interval=GROWTH_INTERVAL, enabled=is_needed)
 
 
 def keep_freed_memory() -> None:
