@@ -14,6 +14,6 @@ model: {encoder: resnet18_cifar, projector: [4096, 256], predictor: [4096, 256],
 objective: {tau_base: 0.99}
 # That commit averages the losses of both views, and we add them. So its learning rate of 1.0 is halved here, and its
 # weight decay of 1e-5 is doubled. solo-learn now adds them too: for its current config, use 1.0 and 1e-5.
-optimizer: {base_lr: 0.5, weight_decay: 2.0e-5, trust_coefficient: 0.02, clip_lr: true}
+optimizer: {name: lars, base_lr: 0.5, weight_decay: 2.0e-5, trust_coefficient: 0.02, clip_lr: true}
 schedule: {epochs: 1000, warmup_epochs: 10, batch_size: 256}
 precision: float16

@@ -18,6 +18,6 @@ model:
 objective: {temperature: 0.2}
 # solo-learn averages the losses of both views, and we add them. So its learning rate of 0.4 is halved here, and its
 # weight decay of 1e-5 is doubled. Its current config has a weight decay of 1e-4, which is 2e-4 here.
-optimizer: {base_lr: 0.2, weight_decay: 2.0e-5, trust_coefficient: 0.02, clip_lr: true}
+optimizer: {name: lars, base_lr: 0.2, weight_decay: 2.0e-5, trust_coefficient: 0.02, clip_lr: true}
 schedule: {epochs: 1000, warmup_epochs: 10, batch_size: 256}
 precision: float16
