@@ -588,7 +588,7 @@ def read_saved(name: str) -> Experiment | None:
     try:
         return replace(read_experiment(folder / EXPERIMENT_FILE), name=name).with_origin(was_saved=True)
     except ConfigError as error:
-        raise ConfigError(str(error), "correct the saved file, or repeat the command that created it") from None
+        raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
 
 
 def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:

@@ -198,7 +198,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
         for dataset, facts in definition.datasets.items():
             if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
                 raise ValueError(f"{dataset} is not a valid dataset")
-    except (ValueError, RecursionError) as error:
+    except (ConfigError, ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
     return experiment.with_origin(was_saved=True, files=()), datasets
