@@ -118,8 +118,12 @@ own:
     optimizer.base_lr: {relative: 1.0e-2}   # at 1e-3, linear predictors need five times as many steps
     schedule.batch_size: {value: 64}
     schedule.bn_batch_size: {value: 64}
-  byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than the batch size
-    model.projector: {table: {4096: 4096, 256: 32}, when: {data.is_toy: false}}
+  byol_r50_300ep: &optimal_predictor   # least squares needs fewer dimensions than the batch size
+    model.projector:
+      table: {4096: 4096, 2048: 2048, 512: 32, 256: 32, 128: 32, 64: 32, 32: 32, 16: 16}
+      when: {data.is_toy: false, objective.predictor_fit: [least_squares, unit_least_squares]}
+  byol_r50_300ep_optimal_predictor: *optimal_predictor
+  byol_r50_1000ep: *optimal_predictor
   supervised_r50:
     optimizer.base_lr: {factor: 1.0}
     optimizer.weight_decay: {factor: 1.0}

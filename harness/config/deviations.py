@@ -83,7 +83,7 @@ def _list_scaled(run: ResolvedRun) -> Iterator[ReplacedSetting]:
     used = dict(flatten_settings(to_json_value(run.spec)))
     used["precision"] = getattr(run.spec, "precision", None)  # the JSON form omits the default, float32
     for name in scaling.rules:
-        value = paper[name].value if name in paper else stack.usual[name]
+        value = paper[name].value if name in paper else stack.usual.get(name)
         if name not in stack.literal and used.get(name) not in (None, value):
             is_own = name in paper and not is_in_our_files(paper[name].where)
             yield ReplacedSetting(stack.prefix + name, value, used[name], is_own=is_own)

@@ -53,8 +53,8 @@ class Rule:
             network's exponential moving average (EMA). 0 stays 0.
         travel, horizon: scale the LARS trust coefficient (or another optimizer's learning rate) and the EMA decay rate
             with the number of steps. training_length.py defines both terms.
-        when: the rule applies only to cells with these values at the paper's scale, or with this `data.is_toy`. Other
-            cells use a more general rule, or keep the paper's value if there is none.
+        when: the rule applies only to cells with these values before scaling, or with this `data.is_toy`. A list may
+            name alternatives. Other cells use a more general rule, or keep the paper's value if there is none.
 
     """
 
@@ -74,7 +74,11 @@ class Rule:
         return bool(self.travel or self.horizon)
 
     def applies_to(self, values: Mapping[str, Any]) -> bool:
-        return all(values.get(name) == wanted for name, wanted in self.when.items())
+        for name, wanted in self.when.items():
+            choices = wanted if isinstance(wanted, list) else []
+            if values.get(name) not in (wanted, *choices):
+                return False
+        return True
 
 
 @dataclass(frozen=True, kw_only=True)

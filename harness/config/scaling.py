@@ -43,11 +43,11 @@ def scale_settings(profile: Profile, stack: Stack, paper: Layer, dataset: Stated
     if not dataset and (rule := _choose_rules(candidates, values).get(DATASET)):
         used = _scale_value(DATASET, used, rule, stack)
     facts = {IS_TOY: is_public(str(used)) and original_facts(str(used)).is_toy}
-    rules = _fit_optimizer(_choose_rules(candidates, values | facts), stack, values)
+    rules = _fit_optimizer(_choose_rules(candidates, values | list_values(stack.literal) | facts), stack, values)
 
     scaled = {}
     for name, rule in rules.items():
-        if not (rule.value.follows_length or (values[name] is None and rule.value.value is None)):
+        if name in values and not (rule.value.follows_length or (values[name] is None and rule.value.value is None)):
             is_derived = name in stack.derived and name in paper
             where = f"{paper[name].where}, scaled by {rule.where}" if is_derived else rule.where
             scaled[name] = Stated(_scale_value(name, values[name], rule, stack), where)

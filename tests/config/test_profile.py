@@ -193,11 +193,14 @@ def test_the_general_rule_is_the_fallback_for_a_recipe_specific_rule(tuned_profi
 
 @pytest.mark.parametrize("profile", profile_names())
 def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
-    """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared."""
+    """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared.
+
+    The exception is the optimal predictor, which cannot be computed with the usual heads.
+    """
     *_, sections = Profile.read(profile).files[0]
     of_recipes = [rules for name, rules in sections.items() if name.startswith(("pretrain", "own."))]
     rules = [rule.value for section in of_recipes for rule in section.values()]
-    assert {name for rule in rules for name in rule.when} <= {"data.is_toy"}
+    assert {name for rule in rules for name in rule.when} <= {"data.is_toy", "objective.predictor_fit"}
 
 
 @pytest.mark.slow
