@@ -56,7 +56,8 @@ class DeclaredCell:
         combination: the swept values that affect this cell.
         repeats: for an additional evaluation, the id of the cell with the same encoder and the first evaluation.
         asked: the pretraining values from the method, the user's files, the cell and the overrides.
-        unapplied: the settings that have no effect on this cell. `check_effects` fills in `asked` and `unapplied`.
+        overruled: the settings of the user's recipe that the cell replaces.
+        unapplied: the settings that have no effect on this cell. `check_effects` fills in these three attributes.
         left_out: the name and origin of values that are skipped, to find out whether they have an effect.
         imposed, table_recipe: for a recipe that is added to one of the paper's tables, the settings that are taken from
             BYOL's cell, and that cell's recipe.
@@ -80,6 +81,7 @@ class DeclaredCell:
     combination: Mapping[str, Any] = field(default_factory=dict)
     repeats: str = ""
     asked: Layer = field(default_factory=dict)
+    overruled: tuple[str, ...] = ()
     unapplied: tuple[str, ...] = ()
     left_out: frozenset[tuple[str, str]] = frozenset()
     imposed: tuple[str, ...] = ()

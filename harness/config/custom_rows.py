@@ -17,9 +17,9 @@ from harness.config.cells import DeclaredCell
 from harness.config.encoders import read_description
 from harness.config.experiment import DEFAULT_RECIPE, Experiment, find_recipe, is_method_file, is_recipe
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
-from harness.config.layers import Layer, Stated, flatten_mapping, list_values, overlay
+from harness.config.layers import Layer, Stated, flatten_mapping, list_values, make_layer, overlay
 from harness.config.method_names import BUILT_IN_METHODS
-from harness.config.names import is_file_name, short_name
+from harness.config.names import is_file_name, is_in_our_files, short_name
 from harness.config.setting_files import read_layers, read_method_settings
 from harness.config.setting_names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, Scope
 from harness.config.views import read_views
@@ -156,6 +156,15 @@ def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) ->
         changes = _fit_changes(cell, row.recipe, where)
         cell = replace(cell, changes=changes, imposed=row.imposed, table_recipe=cell.recipe)
     return replace(cell, recipe=find_recipe(row.reference, cell.recipe), recipe_where=where)
+
+
+def impose_ablation(cell: DeclaredCell) -> DeclaredCell:
+    """Let a preset of the paper's tables also remove the augmentations that the user's recipe sets."""
+    views = cell.changes.get(VIEWS)
+    if not (views and is_in_our_files(views.where) and is_file_name(cell.recipe)):
+        return cell
+    ablated = make_layer(dict(_ablate_views(views, {}, views.where)), views.where)
+    return replace(cell, changes=ablated | cell.changes)
 
 
 def list_cells_of(method: str, cells: Iterable[DeclaredCell]) -> list[str]:

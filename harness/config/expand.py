@@ -16,7 +16,7 @@ from harness.config.cells import (
     repeat_evaluations,
     vary_rows,
 )
-from harness.config.custom_rows import repeat_cells
+from harness.config.custom_rows import impose_ablation, repeat_cells
 from harness.config.deviations import compare_with_paper
 from harness.config.encoders import WEIGHTS, list_varied_weights, read_description, varies_backbone
 from harness.config.expanded_table import CellReplicate, ExpandedTable
@@ -46,7 +46,7 @@ def expand_experiment(
     resolver = Resolver(experiment, rules)
     find_key = partial(_join_result_keys, experiment, resolver)
 
-    rows = list(list_rows(experiment))
+    rows = list(map(impose_ablation, list_rows(experiment)))
     custom = {}
     if experiment.custom_cells:
         for repeated, facts in repeat_cells(experiment, tuple(rows)):

@@ -13,10 +13,9 @@ from typing import Any
 
 from harness.config.cells import DeclaredCell
 from harness.config.experiment import DEFAULT_RECIPE, Experiment
-from harness.config.layers import Stated
+from harness.config.layers import Layer, Stated
 from harness.config.resolve import ResolvedRun, Resolver
 from harness.config.setting_names import EVALUATION_VIEW, OF_BOTH_VIEWS, VIEWS
-from harness.config.stack import Stack
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
 
@@ -27,7 +26,7 @@ _OF_RESNETS = ("model.width", "model.initial_scale", "model.residual_scale", "mo
 
 
 def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[DeclaredCell]:
-    """Return the cells with `asked` and `unapplied`. Raise ConfigError for a value that no cell applies."""
+    """Return the cells with their values described. Raise ConfigError for a value that no cell applies."""
     applied = set()
     errors: dict[tuple[str, str], str] = {}
     checked = []
@@ -36,7 +35,8 @@ def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[Dec
         unapplied = []
         for run in filter(None, (resolved.pretraining, resolved.evaluation)):
             stack = run.folded.stack
-            for name, parts, one in _list_asked(stack):
+            applied |= {(stack.prefix + name, one.where) for name, _, one in _list_values(stack.overruled)}
+            for name, parts, one in _list_values(stack.asked):
                 is_of_cell = parts[0] in stack.of_cell
                 value = stack.prefix + name, "" if is_of_cell else one.where
                 reason = _explain(cell, run, parts, resolver)
@@ -49,17 +49,23 @@ def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[Dec
                     unapplied.append(stack.prefix + name)
                 elif is_of_cell and reason != _NO_EFFECT:  # the cell would not be what its label says
                     raise ConfigError(error)
-        asked = resolved.pretraining.folded.stack.asked if resolved.pretraining else {}
-        checked.append(replace(cell, asked=asked, unapplied=tuple(unapplied)))
+        checked.append(_describe_values(replace(cell, unapplied=tuple(unapplied)), resolved.pretraining))
     for value, error in errors.items():
         if value not in applied:
             raise ConfigError(error)
     return checked
 
 
-def _list_asked(stack: Stack) -> Iterator[tuple[str, Sequence[str], Stated]]:
+def _describe_values(cell: DeclaredCell, pretraining: ResolvedRun | None) -> DeclaredCell:
+    if pretraining is None:
+        return cell
+    stack = pretraining.folded.stack
+    return replace(cell, asked=stack.asked, overruled=tuple(stack.overruled))
+
+
+def _list_values(layer: Layer) -> Iterator[tuple[str, Sequence[str], Stated]]:
     """Yield each value with its name and its single settings. A value for both views needs to affect only one."""
-    single = dict(stack.asked)
+    single = dict(layer)
     for name, (first, second) in OF_BOTH_VIEWS.items():
         if first in single and single[first] == single.get(second):
             del single[second]

@@ -15,7 +15,17 @@ from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 from harness.config.cells import DeclaredCell
 from harness.config.encoders import describe_backbone, read_description
 from harness.config.experiment import NO_EVALUATION, Experiment
-from harness.config.layers import DATASET, IMAGE_SIZE, Layer, Stated, list_values, merge, nest_values
+from harness.config.layers import (
+    BN_BATCH_SIZE,
+    DATASET,
+    IMAGE_SIZE,
+    WARMUP,
+    Layer,
+    Stated,
+    list_values,
+    merge,
+    nest_values,
+)
 from harness.config.names import experiment_file_names, read_with_bases
 from harness.config.profile import Profile, choose_precision
 from harness.config.scaling import BASE_LR, OPTIMIZER, Scaling, apply_rule, scale_settings
@@ -165,7 +175,10 @@ def _fold(stack: Stack, profile: Profile, imposed: Layer | None = None) -> Folde
             raise ConfigError(f"{one.where}: {problem}", f"to compare several, use {example}")
     paper = merge(*map(_drop_literal, stack.layers))
     scaling = scale_settings(profile, stack, paper, (imposed | stack.literal).get(DATASET))
-    return Folded(stack, paper, scaling, merge(paper, scaling.values, imposed, stack.literal))
+    scaled = merge(paper, scaling.values, imposed)
+    # a cell that ablates a dependent setting must keep its value, or its label would be wrong
+    ablated = {name: scaled[name] for name in (BN_BATCH_SIZE, WARMUP) if name in stack.of_cell and name in scaled}
+    return Folded(stack, paper, scaling, merge(scaled, ablated | stack.literal))
 
 
 def _drop_literal(layer: Layer) -> Layer:
@@ -264,7 +277,7 @@ def _convert(cls: type, stated: Mapping[str, Any], determined: Mapping[str, Any]
 
 @contextmanager
 def _locate_mistakes(folded: Folded) -> Iterator[None]:
-    """Name the origin of an invalid value. If two values conflict, name the last one and any that is literal."""
+    """Name the origin of an invalid value. If two values conflict, name both."""
     try:
         yield
     except StructureError as error:
@@ -282,7 +295,7 @@ def _locate_mistakes(folded: Folded) -> Iterator[None]:
             causes = [*neighbours, *settings][:1]
         if is_within(causes[-1], key):
             key = causes[-1]
-        blamed = [name for name in causes if settings[name].is_literal or name == causes[-1]]
+        blamed = causes if error.conflicts_with else causes[-1:]
         where = " and ".join(dict.fromkeys(settings[name].where for name in blamed))
         raise ConfigError(f"{where}: {prefix}{key}: {problem}") from None
 

@@ -9,9 +9,10 @@ from pathlib import Path
 from harness.config.cells import DeclaredCell
 from harness.config.expanded_table import ExpandedTable, describe_training, describe_unapplied_settings
 from harness.config.labels import title_dataset, title_row
+from harness.config.layers import overlay
 from harness.config.names import is_file_name
 from harness.config.setting_names import FURTHER_VIEWS, VIEWS
-from harness.config.views import read_views
+from harness.config.views import read_preset, read_views
 from harness.core.text import escape_controls, join_words, pluralize
 
 _LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
@@ -21,6 +22,7 @@ def list_scale_notices(expansion: ExpandedTable) -> list[str]:
     notices = [
         *_describe_unscaled(expansion),
         *_describe_overruled(expansion),
+        *_describe_changed_views(expansion),
         *describe_unapplied_settings(expansion),
         *_describe_merged_cells(expansion),
         *_describe_dropped_crops(expansion),
@@ -48,9 +50,25 @@ def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
 
 
 def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
-    for cell in expansion.custom_cells.values():
-        if cell.overruled:
-            yield f"The table overrides {join_words(cell.overruled)} in the recipe of {cell.label}."
+    settings_by_row = {cell.label: list(cell.overruled) for cell in expansion.custom_cells.values()}
+    for cell in expansion.declared.values():
+        if expansion.experiment.table and cell.name not in expansion.custom_cells:
+            settings_by_row.setdefault(Path(cell.recipe).name, []).extend(cell.overruled)
+    for row, settings in settings_by_row.items():
+        if settings:
+            yield f"The table overrides {join_words(dict.fromkeys(settings))} in the recipe of {row}."
+
+
+def _describe_changed_views(expansion: ExpandedTable) -> Iterator[str]:
+    """Say where a single value replaces a value in the user's views file."""
+    for cell in expansion.declared.values():
+        named = cell.asked.get(VIEWS)
+        if not (named and is_file_name(named.value)):
+            continue
+        for name, one in overlay(read_preset(named.value, named.where)).items():
+            used = cell.asked.get(name, one)
+            if one.is_literal and used.value != one.value:
+                yield f"{used.where} overrides {name.rpartition('.')[2]} in {one.where}."
 
 
 def _describe_merged_cells(expansion: ExpandedTable) -> Iterator[str]:

@@ -74,6 +74,12 @@ class Stack:
     def literal(self) -> Layer:
         return {name: one for name, one in overlay(self.layers).items() if one.is_literal}
 
+    @property
+    def overruled(self) -> Layer:
+        """Return the values of the user's files that the cell replaces."""
+        written = [(name, one) for layer in self.layers for name, one in layer.items() if one.is_literal]
+        return {name: one for name, one in written if name not in self.literal}
+
 
 class StackReader:
     """Stacks the layers of the cells of an experiment; each file is read once."""
@@ -231,7 +237,7 @@ def _explain_method_lack(cell: DeclaredCell, name: str, value: Any) -> str:
         return "" if name in defaults and value == defaults[name] else explain_unused_setting(method.name, name)
     if is_within_any(name, method.objective) and value != method.objective.get(name) and name not in cell.changes:
         own = f"; the method's own settings are {join_words(known)}" if known else ""
-        return f"is fixed by {method.file} and cannot be set here{own}"
+        return f"is fixed by {method.file} and cannot be set here; leave it out{own}"
     return ""
 
 

@@ -122,9 +122,8 @@ def _check_optimizer(optimizer: OptimizerSpec) -> None:
 def _check_schedule(schedule: ScheduleSpec) -> None:
     if schedule.batch_size % schedule.bn_batch_size:
         problem = f"{schedule.bn_batch_size} does not divide the batch size {schedule.batch_size}"
-        remedy = f"set it together with schedule.batch_size, for example to {schedule.batch_size}"
+        remedy = f"set it to a divisor, such as {schedule.batch_size}"
         raise StructureError("schedule.bn_batch_size", f"{problem}; {remedy}", "schedule.batch_size")
     if schedule.warmup_epochs > schedule.epochs:
         problem = f"must be at most the {schedule.epochs} epochs, not {schedule.warmup_epochs}"
-        remedy = "set it together with schedule.epochs"
-        raise StructureError("schedule.warmup_epochs", f"{problem}; {remedy}", "schedule.epochs")
+        raise StructureError("schedule.warmup_epochs", f"{problem}; shorten the warm-up", "schedule.epochs")

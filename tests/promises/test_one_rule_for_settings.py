@@ -196,6 +196,38 @@ def test_a_table_of_the_paper_says_which_values_it_replaces(table: str, name: st
     assert any(mentions(note, name, "mine") and not mentions(note, "optimizer.weight_decay") for note in notes)
 
 
+@pytest.mark.slow
+def test_table_17_ablates_the_recipe_that_replaces_its_own() -> None:
+    Path("t17.yaml").write_text(f"extends: table17\nrecipe: {write_recipe({'blur_prob': 0.5})}")
+    study = Study("t17.yaml", seeds=1)
+    (table,) = study.selection.expansions
+    blur = {cell: used.get("data.views.first.blur_prob") for cell, used in table.cell_settings.items()}
+    assert (blur["byol_remove_flip"], blur["byol_remove_blur"], blur["byol_crop_only"]) == (0.5, 0, 0)
+    assert any(mentions(note, "data.views.first.blur_prob", "mine.yaml") for note in study.plan().notes)
+
+
+def test_a_value_that_some_cells_replace_and_the_others_ignore_is_accepted() -> None:
+    Path("t5a.yaml").write_text(f"extends: table5a\nrecipe: {write_recipe({'tau': 0.9})}")
+    assert list_specs("t5a.yaml") == list_specs("5a")
+
+
+def test_the_plan_says_if_a_value_replaces_one_in_a_views_file() -> None:
+    write_recipe({"crop_scale": [0.5, 1.0]}, "views.yaml")
+    study = Study(write_recipe({"crop_scale": [0.9, 1.0]}), set={"augmentations": "views.yaml"})
+    assert any(mentions(note, "mine.yaml:1", "crop_scale", "views.yaml:1") for note in study.plan().notes)
+
+
+def test_a_cell_keeps_the_warm_up_that_it_ablates() -> None:
+    cells = [{"id": "w{warmup_epochs}", "grid": {"warmup_epochs": [5, 10, 20]}}]
+    Path("cells.yaml").write_text(json.dumps({"recipe": write_recipe({"epochs": 20}), "cells": cells}))
+    assert [spec.schedule.warmup_epochs for spec in list_specs("cells.yaml", profile="imagenet")] == [5, 10, 20]
+
+
+def test_an_example_accepts_another_optimizer() -> None:
+    (spec,) = list_specs(str(CHECKOUT / "examples" / "byol_r18.yaml"), set={"optimizer": "adamw", "lr": 0.001})
+    assert (spec.optimizer.name, spec.optimizer.trust_coefficient) == ("adamw", None)
+
+
 def test_the_plan_says_which_row_cannot_apply_a_value(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "byol", "simclr", "--set", "tau=0.9"]) == 0
     assert any(mentions(line, "objective.tau_base", "SimCLR") for line in capsys.readouterr().out.splitlines())
@@ -228,5 +260,6 @@ def test_the_values_for_the_digits_apply_only_to_toy_datasets(dataset: str, is_t
 
 def test_the_optimal_predictor_has_fewer_outputs_than_the_batch_on_real_images() -> None:
     solved = [spec for spec in list_specs("extras", data="cifar10") if spec.objective.predictor_fit != "learned"]
-    assert len(solved) == 3
+    solved += list_specs("byol", data="cifar10", grid={"predictor_fit": ["least_squares", "unit_least_squares"]})
+    assert len(solved) == 5
     assert all(spec.model.projector[-1] < spec.bn_batch_size for spec in solved)
