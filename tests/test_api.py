@@ -240,7 +240,7 @@ def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monke
     runs = RunsFolder(home / "runs")
     state = LastState(build_method(read_spec(runs, ENCODER), 10).state_dict(), 20, 10)
     save_last_state(runs.attempt_folder(ENCODER) / STATE_FILE, state)  # the earlier version kept none
-    examples = read_examples()
+    examples = [one for one in read_examples() if "ray" not in one.split()]  # see promises/test_whole_table.py
     assert len(examples) >= 4
     for example in examples:
         exec(example, {})

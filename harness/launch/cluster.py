@@ -56,8 +56,8 @@ class NodeError(Exception):
 
 
 @contextmanager
-def connect_to_ray(address: str | None) -> Iterator[None]:
-    """Connect to Ray for a `with` block. Without an address, start a local Ray, and stop it afterwards."""
+def connect_to_ray(address: str | None) -> Iterator[bool]:
+    """Connect to Ray, and yield whether it has a dashboard. Without an address, run a local Ray for the block."""
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
     with ExitStack() as stack:
         # Ray adds the working directory to its workers' sys.path, which could run code from a downloaded folder.
@@ -65,10 +65,11 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
         with chdir(folder):
             if address is None or address == "local":
                 stack.enter_context(_run_local_ray())
+                dashboard = None
             else:
-                _join_cluster(address)
+                dashboard = _join_cluster(address)
                 stack.callback(ray.shutdown)
-        yield
+        yield bool(dashboard)
 
 
 @contextmanager
@@ -146,14 +147,14 @@ def _start_local_ray(folder: str) -> None:
     raise RayStartError(problem, "run the same command again")
 
 
-def _join_cluster(address: str) -> None:
-    """Connect to a cluster, whose nodes then import the code of this process."""
+def _join_cluster(address: str) -> str | None:
+    """Connect to a cluster, whose nodes then import the code of this process; return its dashboard's URL, if any."""
     if address != "auto":
         _check_reachable(address)
     # a local Ray inherits the variables of this process, but the nodes of a cluster do not
     variables = {name: os.environ[name] for name in RAY_ENVIRONMENT} | {SAFE_PATH_VARIABLE: "1"}
     try:
-        ray.init(
+        context = ray.init(
             address=address,
             log_to_driver=False,
             logging_level="ERROR",
@@ -161,6 +162,7 @@ def _join_cluster(address: str) -> None:
         )
     except (ConnectionError, RuntimeError, ValueError) as error:
         raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: {first_line(error)}") from None
+    return context.dashboard_url
 
 
 def _check_reachable(address: str) -> None:

@@ -44,11 +44,12 @@ class Outcome:
 
 @dataclass(frozen=True)
 class TrialSetup:
-    """The settings shared by all trials: the run context, and the driver's folder and package versions."""
+    """The settings shared by all trials; `folder` and the package `versions` are the driver's."""
 
     context: RunContext
     folder: Path
     versions: dict[str, str]
+    has_dashboard: bool = False
 
     def stop_file(self, key: str = "all") -> Path:
         """Return the file whose existence asks one run, or all, to save a checkpoint and stop."""

@@ -119,6 +119,8 @@ def train_with_workers(
     per_worker: dict[str, float] = {"CPU": resources.cpus}
     if resources.gpu:
         per_worker["GPU"] = resources.gpu
+    if setup.has_dashboard:  # it can then list the run; without a dashboard, this would only start another process
+        os.environ.setdefault("RAY_TRAIN_ENABLE_STATE_TRACKING", "1")
     trainer = ray.train.torch.TorchTrainer(
         _train_worker,
         train_loop_config={"execute": execute},
@@ -139,7 +141,7 @@ def train_with_workers(
             label_selector=avoid_nodes(config["avoided_nodes"]) or None,
         ),
         run_config=ray.train.RunConfig(
-            name=f"train-{name}",
+            name=f"{config['name']}_{name}",
             storage_path=str(setup.folder),  # can be temporary, because checkpoints go to the run's folder
             failure_config=ray.train.FailureConfig(max_failures=0, controller_failure_limit=0),
         ),

@@ -32,10 +32,11 @@ from harness.execution.run import execute_run
 from harness.launch.cluster import NodeError, check_this_node, find_own_node
 from harness.launch.driver import TrialSetup
 from harness.launch.train import Report, RunInterruptedError, train_with_workers
+from harness.launch.tune_results import describe_end, report_curve
 from harness.planning.gpus import Resources
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.code_version import current_commit
-from harness.tracking.records import METRICS_FILE, MetricLog, MetricPoint, RecordError, RunsFolder
+from harness.tracking.records import METRICS_FILE, MetricLog, RecordError, RunsFolder
 from harness.training.loop import Stopped
 
 STOP_FILE_INTERVAL_S = 1.0
@@ -91,7 +92,7 @@ def _work_alone(check: Callable[[str], None], execute: Callable[[str], Report], 
 def _report_while_working(
     work: Callable[[], Report], find_nodes: Callable[[], list[str]], config: dict[str, Any], runs: RunsFolder
 ) -> Report:
-    """Call `work` in a thread, and pass the metrics that the run logs on to Tune.
+    """Call `work` in a thread, and pass the run's metrics on to Tune, including those from before an interruption.
 
     Reporting blocks on the driver (in Ray Train, on all ranks too), so it is kept out of the training loop.
     """
@@ -106,25 +107,16 @@ def _report_while_working(
         with suppress(OSError, RecordError):  # if the error persists, the run itself fails
             folder = runs.attempt_folder(config["key"])
             spool = MetricLog(folder / METRICS_FILE)
-            if reported is None and not attempt_seems_over(folder):
+            # Until this trial's attempt begins, the folder may be that of a retired run.
+            has_succeeded = has_ended and outcome.exception() is None
+            if reported is None and (has_succeeded or not attempt_seems_over(folder)):
                 tune.report({"state": "running", "nodes": find_nodes()})
-                points, offsets[folder] = spool.read_from(0)
-                reported = max((point.step for point in points), default=-1)
+                reported = -1
             if reported is not None:
                 points, offsets[folder] = spool.read_from(offsets.get(folder, 0))
-                reported = _report_new_metrics(points, reported, config["updates"])
+                reported = report_curve(points, reported, config["updates"])
         if has_ended:
             return outcome.result()
-
-
-def _report_new_metrics(points: list[MetricPoint], reported: int, updates: int) -> int:
-    """Forward the reports after step `reported` to Tune, and return the last reported step."""
-    for point in points:
-        if point.step > reported and not point.is_brief:
-            tenths = 10 * point.step // updates if updates else 0
-            tune.report({"state": "running", "update": point.step, "tenths": tenths, **point.metrics})
-            reported = point.step
-    return reported
 
 
 def check_worker(resources: Resources, setup: TrialSetup, device: str) -> None:
@@ -172,7 +164,7 @@ def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) ->
         if resources.gpu:  # Tune reuses this process for the next run
             gc.collect()
             torch.cuda.empty_cache()
-    return {"state": record.state, "error": record.error, **record.validation_score}
+    return describe_end(record)
 
 
 class _StopFiles:

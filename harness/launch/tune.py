@@ -70,6 +70,7 @@ from harness.launch.progress import Progress
 from harness.launch.queue import RunQueue
 from harness.launch.slurm import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
 from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
+from harness.launch.tune_results import list_callbacks, make_config, name_experiment, replay_run
 from harness.launch.watchdog import Watchdog
 from harness.planning.gpus import (
     ClusterGpus,
@@ -84,7 +85,7 @@ from harness.planning.gpus import (
 )
 from harness.planning.plan import Plan, PlannedRun, run_title
 from harness.planning.site import Site
-from harness.tracking.records import FINISHED_STATES, RunsFolder
+from harness.tracking.records import FINISHED_STATES, TUNE_FOLDER, RunsFolder
 
 RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
 SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
@@ -108,7 +109,7 @@ def execute_plan(
     LeftToPeersError as soon as other jobs hold all remaining runs.
     """
     check_imported_encoders(plan, site.runs)
-    with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address):
+    with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address) as dashboard:
         nodes, faulty = _find_usable_nodes(site, folder, say)
         claims = Claims(plan, folder)
         queue = RunQueue(plan, site.runs, begun, claims if is_in_job() and not full_runs else None)
@@ -121,12 +122,12 @@ def execute_plan(
             context = adapt_context(context, plan.missing)
         if keys := list_compile_checks(plan, resources):
             _check_compiled_code(keys, context, gpus, say, faulty)
-        setup = TrialSetup(context, folder, package_versions())
+        setup = TrialSetup(context, folder, package_versions(), has_dashboard=dashboard)
 
         searcher = PlanSearcher(queue, resources, setup, say, faulty)
         shutdown.let_runs_finish(searcher.close, say)
         with closing(claims), Progress(queue, say, on_result), Watchdog(queue, say):
-            _fit_tuner(searcher, setup)
+            _fit_tuner(searcher, setup, plan, folder if full_runs else site.home / TUNE_FOLDER)
         shutdown.raise_if_stopped()
         if searcher.has_left_to_peers:
             raise LeftToPeersError(f"this job ends: other jobs will finish {pluralize(len(queue.left), 'run')}")
@@ -249,24 +250,35 @@ def _locate_error(error: str, nodes: Collection[str]) -> str:
     return f"on {name_hosts(nodes)}: {error}" if nodes else error
 
 
-def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
+def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup, plan: Plan, storage: Path) -> None:
+    """Run all trials, and leave Tune's results in a new folder in `storage`."""
+    trainable = partial(_run_or_replay, setup=setup, run=_run_trial)
     own_node = find_own_node()
     tuner = tune.Tuner(
-        tune.with_resources(partial(_run_trial, setup=setup), partial(request_resources, own_node=own_node)),
+        tune.with_resources(trainable, lambda config: request_resources(config["run"], own_node)),
         tune_config=tune.TuneConfig(
             search_alg=searcher,
             scheduler=EarlyStopping(searcher),
             num_samples=-1,  # the searcher says when there are no more runs
             reuse_actors=True,  # a new process needs many seconds to import torch and to compile the loader
-            trial_dirname_creator=lambda trial: trial.trial_id,
+            trial_name_creator=lambda trial: trial.config["run"]["name"],
+            trial_dirname_creator=lambda trial: f"{trial.config['run']['name']}_{trial.trial_id}",
         ),
         run_config=tune.RunConfig(
-            name="runs",
-            storage_path=str(setup.folder),  # can be temporary, because each run has its own folder
+            name=name_experiment(plan),
+            storage_path=str(storage),
+            callbacks=list_callbacks(plan),
             verbose=0,
         ),
     )
     tuner.fit()
+
+
+def _run_or_replay(config: dict[str, Any], setup: TrialSetup, run: Callable[..., None]) -> None:
+    if config["run"]["resources"]:
+        run(config["run"], setup)
+    else:
+        replay_run(config["run"], RunsFolder(Path(setup.context.runs)))
 
 
 def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
@@ -283,10 +295,10 @@ def request_resources(config: dict[str, Any], own_node: str) -> tune.PlacementGr
     """Return what Tune reserves for a trial.
 
     Ray Train reserves its own workers. A multi-worker trial stays on the driver's node, as Ray's guide advises, so
-    that Ray Train's controller survives the loss of any other node.
+    that Ray Train's controller survives the loss of any other node. So does a replay, which has no resources.
     """
-    resources = Resources(**config["resources"])
-    if resources.workers == 1:
+    resources = Resources(**config["resources"]) if config["resources"] else None
+    if resources and resources.workers == 1:
         bundle = {"CPU": resources.cpus, "GPU": resources.gpu}
         selector = avoid_nodes(config["avoided_nodes"])
     else:
@@ -344,6 +356,8 @@ class PlanSearcher(Searcher):
         self._setup = setup
         self._say = say
         self._trials: dict[str, _Trial] = {}
+        self._companions: dict[str, PlannedRun] = {}  # the runs that were part of another run's trial, by key
+        self._replay_id: str | None = None  # the trial that is reporting the results of one of these runs
         self._is_closed = False
         self.has_left_to_peers = False
         self._failed_in_a_row = 0  # the runs that have failed here, and nowhere else, since the last success
@@ -374,8 +388,14 @@ class PlanSearcher(Searcher):
                 return config
             if self._queue.is_left_to_peers():
                 self.has_left_to_peers = self._is_closed = True
-        if self._trials or (self._queue.left and not self._is_closed):
+        if self._trials or self._replay_id or (self._queue.left and not self._is_closed):
             return None
+        # Replays come last and one by one, so that they share one process and displace none that has imported torch.
+        while self._companions and not self._is_closed:
+            key, run = self._companions.popitem()
+            if self._queue.ended[key] in FINISHED_STATES:
+                self._replay_id = trial_id
+                return make_config(run, {"rivals": "", "resources": None})
         return str(Searcher.FINISHED)
 
     def _take_next_run(self, trial_id: str) -> dict[str, Any] | None:
@@ -396,7 +416,9 @@ class PlanSearcher(Searcher):
                 avoided = self._faulty | (self._nodes.keys() - nodes.keys())
                 placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
                 self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run), avoided)
-                return _describe_trial(self._trials[trial_id]) | placement
+                self._companions.pop(run.key, None)
+                self._companions |= {companion.key: companion for companion in group[1:]}
+                return make_config(run, _describe_trial(self._trials[trial_id]) | placement)
         return None
 
     def _list_trials(self) -> list[_Trial]:
@@ -454,6 +476,8 @@ class PlanSearcher(Searcher):
         self._too_wide = too_wide
 
     def on_trial_result(self, trial_id: str, result: dict[str, Any]) -> None:
+        if trial_id == self._replay_id:
+            return
         trial = self._trials[trial_id]
         trial.state = result["state"]
         trial.error = result.get("error") or PROCESS_DIED
@@ -461,6 +485,9 @@ class PlanSearcher(Searcher):
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
         """End the run of a trial, or put it back."""
+        if trial_id == self._replay_id:
+            self._replay_id = None
+            return
         trial = self._trials.pop(trial_id)
         outputs = move_output_to_log(self._queue.runs.log_file(trial.run.key), trial_id)
         hang = self._queue.hangs.pop(trial.run.key, None)
@@ -570,14 +597,8 @@ class PlanSearcher(Searcher):
 
 
 def _describe_trial(trial: _Trial) -> dict[str, Any]:
-    run = trial.run
     return {
-        "key": run.key,
-        "cell": run.cells[0],
-        "seed": run.seed,
-        "swept": dict(run.swept),
-        "rivals": run.rivals,
-        "updates": int(run.spec.updates),
+        "rivals": trial.run.rivals,
         "resources": asdict(trial.resources),
         "companions": [companion.key for companion in trial.companions],
     }
@@ -594,12 +615,13 @@ class EarlyStopping(FIFOScheduler):
         self._searcher = searcher
 
     def on_trial_add(self, tune_controller: Any, trial: Any) -> None:
-        if rivals := trial.config["rivals"]:  # an earlier command may have ended before a rejected run had stopped
+        if rivals := trial.config["run"]["rivals"]:  # an earlier command may have ended before a rejected run stopped
             self._searcher.stop_poor_trials(rivals)
 
     def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
-        if trial.config["rivals"] and result.get("tenths") == ASHA_TENTHS:
-            self._searcher.stop_poor_trials(trial.config["rivals"])
+        rivals = trial.config["run"]["rivals"]
+        if rivals and result.get("tenths") == ASHA_TENTHS:
+            self._searcher.stop_poor_trials(rivals)
         return str(self.CONTINUE)
 
     def choose_trial_to_run(self, tune_controller: Any) -> None:

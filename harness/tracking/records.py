@@ -73,6 +73,7 @@ FEATURES_FOLDER = "features"  # the features that an encoder has computed for it
 # In HARNESS_HOME
 COMPILE_CHECKS_FOLDER = "compile_checks"  # whether compiled code matches eager mode
 METHOD_CHECKS_FOLDER = "method_checks"  # a file for each custom method that has passed the method check
+TUNE_FOLDER = "tune"  # Ray Tune's copy of the curves and validation scores, with a folder for each command
 SMOKE_TEST_FOLDER = "smoke-test"  # the short runs of `harness smoke-test`
 
 

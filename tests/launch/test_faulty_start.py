@@ -99,7 +99,7 @@ class FakeCluster:
 
     def _finish_trials(self, searcher: tune.PlanSearcher, *_: object) -> None:
         while isinstance(config := searcher.suggest("trial"), dict):
-            self.configs.append(config)
+            self.configs.append(config["run"])
             searcher.on_trial_result("trial", {"state": "done"})
             searcher.on_trial_complete("trial")
 

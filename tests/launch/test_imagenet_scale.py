@@ -148,8 +148,8 @@ class SimulatedCluster:
             config = self.searcher.suggest(str(self.attempts))
             if not isinstance(config, dict):
                 return
-            self.waiting[str(self.attempts)] = config
-            self.avoided.update(config["avoided_nodes"])
+            self.waiting[str(self.attempts)] = config["run"]
+            self.avoided.update(config["run"]["avoided_nodes"])
             self.attempts += 1
 
     def _place_waiting_trials(self) -> None:

@@ -142,7 +142,7 @@ class SimulatedArray:
 
         config = job.searcher.suggest("trial")
         if isinstance(config, dict):
-            job.run = job.queue.left[config["key"]]
+            job.run = job.queue.left[config["run"]["key"]]
             hours = predict_run_hours(job.run, self.resources[job.run.key])
             job.now += 2 / 60 if self._fails(job.run, job.node) else hours
         elif config is None:

@@ -27,6 +27,7 @@ from harness.tracking.code_version import current_commit
 from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
 from tests.support.messages import mentions, raises_naming
 from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
+from tests.support.written_runs import TOP1, VALID_TOP1, write_run
 
 pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError
@@ -55,7 +56,8 @@ def setup(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 def config(runs: RunsFolder, tiny: tuple[PretrainSpec, LinearSpec]) -> dict[str, Any]:
     resources = asdict(Resources(workers=1, cpus=1, gpu=0.0))
     key = write_spec(runs, tiny[0])
-    return {"key": key, "rivals": "", "updates": int(tiny[0].updates), "resources": resources, "companions": []}
+    config = {"name": "tiny", "key": key, "rivals": "", "updates": int(tiny[0].updates)}
+    return config | {"resources": resources, "companions": []}
 
 
 @pytest.mark.slow
@@ -71,16 +73,32 @@ def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     assert (record.state, record.rivals) == ("stopped", "mine:byol:0")
 
     setup.stop_file(config["key"]).unlink()
+    reports.clear()
     trial.run_trial(config, setup)
     assert reports[-1]["state"] == "done"
     logged = {
         point.step: point.metrics for point in MetricLog(runs.attempt_folder(config["key"]) / "spool.jsonl").read()
     }
     reported = [report for report in reports if "update" in report]
-    assert len({report["update"] for report in reported}) == len(reported)
+    assert [report["update"] for report in reported] == list(logged), "the whole curve, and each step once"
     assert all(report.items() >= logged[report["update"]].items() for report in reported)
     assert [report["tenths"] for report in reported if "pretrain.knn_valid" in report][-8:] == [*range(3, 11)]
     assert runs.read(config["key"]).commit.partition("+")[0] == current_commit().partition("+")[0]
+
+
+def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_score_but_no_test_score(
+    config: dict[str, Any],
+    setup: TrialSetup,
+    reports: Reports,
+    runs: RunsFolder,
+    tiny: tuple[PretrainSpec, LinearSpec],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    write_run(runs, tiny[1], results={VALID_TOP1: 80.0, TOP1: 79.0})
+    monkeypatch.setattr(trial, "execute_run", lambda key, *_: runs.read(key))
+    trial.run_trial(config | {"key": write_spec(runs, tiny[1])}, setup)
+    assert [report["update"] for report in reports if "linear.loss" in report] == [1, 2, 3]
+    assert reports[-1] == {"state": "done", "error": None, VALID_TOP1: 80.0}
 
 
 def test_a_run_of_another_process_is_no_failure(
@@ -164,7 +182,7 @@ def test_a_run_trains_on_the_device_that_it_was_given(
     monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
     monkeypatch.setattr(trial, "gc", Mock())  # collecting all garbage takes long
     monkeypatch.setattr(trial, "require_gpu", Mock())
-    monkeypatch.setattr(trial, "execute_run", execute := Mock(return_value=Mock(validation_score={})))
+    monkeypatch.setattr(trial, "execute_run", execute := Mock(return_value=Mock(kind="pretrain")))
     trial.run_trial(config, setup)
     key, context, *_ = execute.call_args.args
     assert assign_ranks(read_spec(RunsFolder(Path(context.runs)), key), context).device == torch.device(device)

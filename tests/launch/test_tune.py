@@ -75,13 +75,14 @@ class Handout:
         places = []
         while isinstance(config := self.searcher.suggest(trial_id := str(len(self.configs))), dict):
             self.configs[trial_id] = config
-            places.append(self.keys.index(config["key"]))
+            places.append(self.keys.index(config["run"]["key"]))
             self._trial_ids[places[-1]] = trial_id
-            self.scheduler.on_trial_add(None, self.trial(places[-1]))
+            self.scheduler.on_trial_add(None, SimpleNamespace(config=config))
         return places
 
     def trial(self, place: int) -> SimpleNamespace:
-        return SimpleNamespace(trial_id=self._trial_ids[place], config=self.configs[self._trial_ids[place]])
+        """Return a trial's id, and the part of its config that the worker gets."""
+        return SimpleNamespace(trial_id=self._trial_ids[place], config=self.configs[self._trial_ids[place]]["run"])
 
     def report(self, place: int, state: str, **facts: object) -> None:
         self.searcher.on_trial_result(self._trial_ids[place], {"state": state, **facts})
@@ -107,7 +108,8 @@ class Handout:
         with (attempt.folder / METRICS_FILE).open("a") as log:
             print(json.dumps(point), file=log)
         attempt.release()
-        self.scheduler.on_trial_result(None, self.trial(place), {"tenths": tenths, ASHA_METRIC: accuracy})
+        trial = SimpleNamespace(config={"run": config})
+        self.scheduler.on_trial_result(None, trial, {"tenths": tenths, ASHA_METRIC: accuracy})
 
     def list_stopped(self) -> list[int]:
         return [place for place, key in enumerate(self.keys) if self.setup.stop_file(key).exists()]
@@ -417,7 +419,7 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
 ) -> None:
     trials = Handout(search().plan().plan, [], tmp_path, runs)
     places = trials.start()[:6]
-    assert [trials.trial(place).config["swept"].keys() for place in places] == [{"optimizer.base_lr"}] * 6
+    assert all("optimizer.base_lr" in trials.configs[trials.trial(place).trial_id] for place in places)
     for place, accuracy in zip(places, (80, 40, 70, 50, 90, 30), strict=True):  # BYOL and SimCLR in turns
         trials.measure(place, accuracy, time_unix_ms=place)
     assert trials.list_stopped() == [2, 5]

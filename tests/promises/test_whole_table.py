@@ -5,8 +5,12 @@ The short table checks that the parts work together. The long one trains until t
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import pandas as pd
 import pytest
@@ -125,8 +129,18 @@ def test_a_short_table_goes_through_ray_ffcv_and_mlflow(short_checkout: Checkout
     assert not list(checkout.elsewhere.iterdir()), "nothing may be written into the working directory"
 
     check_mlflow_has_the_runs(checkout, table, steps=2 * (256 + 200) // 128)  # the train and validation images
+    check_the_example_for_tune(checkout)
     check_a_repetition_runs_nothing(checkout)
     check_a_results_file_gives_the_same_table(checkout, checkout.root / BUILT)
+
+
+def check_the_example_for_tune(checkout: Checkout) -> None:
+    (example,) = re.findall(r"```python\n([^`]+ExperimentAnalysis[^`]+)```", (CHECKOUT / "docs/python.md").read_text())
+    found: dict[str, Any] = {}
+    with patch.dict(os.environ, HARNESS_HOME=str(checkout.home), HARNESS_ROOT=str(checkout.root)):
+        exec(example, found)
+    assert str(found["best"]) == "table5b_byol_seed0_linear"
+    assert not any(TOP1 in column for column in found["analysis"].dataframe())
 
 
 @pytest.mark.slow

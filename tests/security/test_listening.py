@@ -58,6 +58,7 @@ def test_the_workers_of_a_run_listen_only_on_loopback(tmp_path: Path) -> None:
         folder=tmp_path, placement_file=lambda name: tmp_path / name, context=SimpleNamespace(silent_rank_s=600)
     )
     config = {"resources": {"workers": 2, "cpus": 0.5, "gpu": 0}, "one_node": True, "avoided_nodes": []}
+    config["name"] = "listening"
     addresses = train_with_workers(lambda _device: None, list_addresses, config, setup, "run")["addresses"]
     assert len(addresses) >= 3  # Ray, the store and gloo
     assert set(addresses) <= {"127.0.0.1", "::ffff:127.0.0.1", "::1"}

@@ -21,7 +21,9 @@ from harness.core.lease import Heartbeat, write_lease
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
+from harness.launch.driver import driver_folder
 from harness.planning.plan import read_status
+from harness.planning.site import Site
 from harness.specs.choice import NETWORK_FILE
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
@@ -68,6 +70,17 @@ def test_networks_of_candidates_are_deleted_after_the_choice(
         one.remove()
     assert all(runs.read(key) is not None for key in replicate.keys)
     assert not any(path.exists() for path in networks)
+
+
+def test_tunes_results_are_a_cache_unless_a_sweep_is_writing_them(
+    runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
+    site = Site(home=runs.path.parent, data=tmp_path, tracking_uri="")
+    (site.home / "tune" / "sweep").mkdir(parents=True)
+    with driver_folder(site):
+        assert list(find_garbage(runs, site.ray_folder)) == []
+    assert [one.path for one in find_garbage(runs, site.ray_folder)] == [site.home / "tune"]
 
 
 def test_features_are_deleted_and_their_encoders_stay(

@@ -108,7 +108,7 @@ class DeclaredCluster:
     def _note_run(self, key: str, context: RunContext, *_: object) -> Any:
         self.runs[-1].spec = read_spec(RunsFolder(Path(context.runs)), key, RunSpec)
         self.runs[-1].workers.append(context)
-        return SimpleNamespace(state="done", error=None, validation_score={})
+        return SimpleNamespace(state="done", error=None, kind="pretrain")
 
 
 @pytest.fixture(autouse=True)
