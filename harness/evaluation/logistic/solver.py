@@ -96,7 +96,8 @@ class SoftmaxRegression:
     def fit(self, scaled: Tensor, scale: float, strength: float) -> LogisticFit:
         """Return the classifier for the features `scaled * scale`."""
         if self._last:
-            weight, bias = self._last.weight * scale, self._last.bias.clone()
+            weight = self._last.weight * scale
+            bias = self._last.bias.clone()
         else:
             weight = scaled.new_zeros(len(self._counts), scaled.shape[1])
             bias = self._counts.log().clamp_min(-INFINITE_BIAS)
@@ -125,7 +126,8 @@ class SoftmaxRegression:
         rows = features.new_ones(1)
         if len(model.coef_) == 2:  # scikit-learn fits only the difference of two classes, which has twice the penalty
             model.C *= 2
-            model.coef_, model.intercept_ = model.coef_.diff(dim=0), model.intercept_.diff()
+            model.coef_ = model.coef_.diff(dim=0)
+            model.intercept_ = model.intercept_.diff()
             rows = features.new_tensor([-0.5, 0.5])
         with sklearn.config_context(array_api_dispatch=True), warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)  # such as ConvergenceWarning; we judge by the gradient
