@@ -118,11 +118,11 @@ class Backbone:
 
     """
 
-    imported: ImportedEncoderSpec | None = None
-    continues: bool = False
-    timm_name: str = ""
-    image_size: int = 0
-    arguments: Arguments = field(default_factory=dict, hash=False)
+    imported: ImportedEncoderSpec | None
+    continues: bool
+    timm_name: str
+    image_size: int
+    arguments: Arguments = field(hash=False)
     init: Init = "deepmind"
     mean: Channels | None = None
     std: Channels | None = None
@@ -158,7 +158,7 @@ class TrainableEncoderSpec(EncoderSpec):
 def find_backbone(spec: EncoderSpec) -> Backbone | None:
     """Return an encoder's backbone, or None for a built-in ResNet. An imported encoder is wrapped as a backbone."""
     if isinstance(spec, ImportedEncoderSpec):
-        return Backbone(imported=spec, continues=True)
+        return Backbone(imported=spec, continues=True, timm_name="", image_size=0, arguments={})
     return spec.describe_backbone() if isinstance(spec, TrainableEncoderSpec) else None
 
 

@@ -386,16 +386,20 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     def describe_backbone(self) -> Backbone | None:
         model = self.model
         mean, std = self.normalisation
-        if imported := model.weights or model.definition:
-            continues = model.weights is not None
-            init = model.init if imported.has_feature_maps and not continues else "deepmind"
-            return Backbone(
-                imported=imported, continues=continues, arguments=model.arguments, init=init, mean=mean, std=std
-            )
-        if not model.encoder.startswith(TIMM_PREFIX):
+        imported = model.weights or model.definition
+        if not (imported or model.encoder.startswith(TIMM_PREFIX)):
             return None
-        name = model.encoder.removeprefix(TIMM_PREFIX)
-        return Backbone(timm_name=name, image_size=self.data.image_size, arguments=model.arguments, mean=mean, std=std)
+        continues = model.weights is not None
+        return Backbone(
+            imported=imported,
+            continues=continues,
+            timm_name="" if imported else model.encoder.removeprefix(TIMM_PREFIX),
+            image_size=0 if imported else self.data.image_size,
+            arguments=model.arguments,
+            init=model.init if imported and imported.has_feature_maps and not continues else "deepmind",
+            mean=mean,
+            std=std,
+        )
 
     @property
     def global_batch_size(self) -> int:
