@@ -129,9 +129,11 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
         top1 = {row.cell: round(row.value, 1) for row in validation.itertuples()}
         found = []
         for cell, score in top1.items():
-            if trial := re.fullmatch("tau_base(.+)-trust(.+)-weight_decay(.+)", cell):
+            if trial := re.fullmatch("tau_base(.+)-trust_coefficient(.+)-weight_decay(.+)", cell):
                 tau, trust, decay = trial.groups()
-                (simclr,) = (one for one in top1 if re.fullmatch(f"simclr-.*trust{trust}-weight_decay{decay}", one))
+                (simclr,) = (
+                    one for one in top1 if re.fullmatch(f"simclr-.*trust_coefficient{trust}-weight_decay{decay}", one)
+                )
                 found.append((trust, tau, decay, score, top1[simclr]))
         return found
 
