@@ -46,6 +46,13 @@ spec:
           automountServiceAccountToken: false
           terminationGracePeriodSeconds: 90
           securityContext: *user
+          initContainers: # the kubelet would create the subPath below as root, and no table could be written
+            - name: create-tables-folder
+              image: *image
+              command: [mkdir, --parents, /harness/tables]
+              env: *no_gpus
+              securityContext: *confined
+              volumeMounts: [{name: home, mountPath: /harness}]
           containers:
             - name: ray-head
               image: *image
