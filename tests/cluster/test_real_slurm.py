@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -263,7 +264,7 @@ def test_an_array_continues_a_stopped_job(slurm: RealSlurm, undisturbed: dict[st
     array = slurm.submit(f"{documented('make table5b JOBS')} HARNESS_HOME=/shared/two SBATCH=--exclusive")
     logs = [slurm.finish(f"{array}_{index}") for index in (1, 2, 3)]
     with_table = [log for log in logs if "| BYOL" in log]
-    assert 0 < len(with_table) < len(logs), "an idle job must not wait for the others"
+    assert with_table, "the last job writes the table; so do jobs that end at the same time"
     for log in with_table:
         check_whole_table(log)
     assert not slurm.list_leftovers()
@@ -273,6 +274,19 @@ def test_an_array_continues_a_stopped_job(slurm: RealSlurm, undisturbed: dict[st
     )
     rows = int(slurm.run(f'python -c "{count}"'))
     assert rows == len(declared_cell_ids("5b")) + 1, "MLflow must have one row for each cell, and one for the tables"
+
+
+def test_an_idle_job_of_an_array_does_not_wait(slurm: RealSlurm) -> None:
+    """Pause the only pretraining run, so that the other job has to end before it."""
+    array = slurm.submit(make_table("idle", "CELL=byol NODES=1 JOBS=2 SBATCH=--exclusive"))
+    jobs = [f"{array}_1", f"{array}_2"]
+    while not slurm.find_files("idle", CHECKPOINTS):
+        assert slurm.run("squeue --noheader"), slurm.log(jobs[0])
+    signal_workers(slurm, list(NODES), "STOP")
+    while len(slurm.run("squeue --noheader --array").splitlines()) > 1:
+        time.sleep(1)
+    signal_workers(slurm, list(NODES), "CONT")
+    assert sorted("| BYOL" in slurm.finish(job) for job in jobs) == [False, True]
 
 
 def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
