@@ -196,6 +196,20 @@ def test_features_of_very_different_scales_reach_the_optimum_or_are_marked(decad
         assert gap < 1e-4 or not fit.converged
 
 
+@pytest.mark.parametrize("kind", ["one huge feature", "nearly collapsed"])
+def test_a_small_gradient_does_not_hide_a_distant_optimum(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(solver, "MAX_ITERATIONS", 100)
+    features, labels = drawn(200, 12, 4)
+    if kind == "one huge feature":
+        features[:, 0] *= 1e7
+    else:
+        features = 10 * features[:, :1] + 1e-5 * features
+    (fit,) = fit_regularisation_path(features, labels, 4, [1e-6])
+    assert fit.iterations < 100, "the gradient alone ends the fit"
+    assert find_optimum(features, labels, fit).objective < 0.999 * fit.objective
+    assert not fit.converged
+
+
 def test_a_class_without_images_ranks_last() -> None:
     features, labels = drawn(60, 8, 3)
     (without,) = fit_regularisation_path(features, labels, 3, [1.0])

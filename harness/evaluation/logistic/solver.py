@@ -23,6 +23,7 @@ os.environ["SCIPY_ARRAY_API"] = "1"  # without this, scikit-learn accepts no ten
 TOLERANCE = 2e-6
 # scikit-learn stops when a step gains less than 1e-14, which leaves a gradient of up to this times sqrt(objective).
 RESOLUTION = 1e-6
+MAX_GAP = 1e-4  # a fit has not converged if its objective can provably fall by more than this fraction
 MAX_ITERATIONS = 2000
 MAX_ROUNDS = 5  # the objective is unknown in advance, so scikit-learn is restarted with smaller tolerances
 FEATURE_NORM = 3.0  # at this typical length of a feature vector, L-BFGS finds the biases as fast as the weights
@@ -53,13 +54,15 @@ def fit_regularisation_path(
     Each fit starts from the previous one, so the strongest regularisation should come first. `labels` holds the class
     of each image, (N,), or a flag for each image and class, (N, C), for a sum of binary cross-entropies.
     """
+    if not features.isfinite().all():
+        raise ValueError("the features contain NaN or infinity")
     # Subtracting the mean changes only the biases, and dividing all features by one number only rescales lambda.
     scaled = features.to(torch.float64, copy=True)
     mean = scaled.mean(0)
     scaled -= mean
     spread = float(scaled.norm() / FEATURE_NORM) ** 2
     scale = 1.0
-    regressions = _list_regressions(labels, classes)
+    regressions = _list_regressions(labels, classes, torch.linalg.eigh(scaled.T @ scaled))
     for strength in strengths:
         last_scale = scale
         scale = math.sqrt((spread + strength) / len(scaled))  # a strong penalty adds to the curvature of the weights
@@ -77,18 +80,22 @@ def fit_regularisation_path(
         yield LogisticFit(strength, weight, bias - weight @ mean, objective, iterations, converged)
 
 
-def _list_regressions(labels: Tensor, classes: int) -> list[SoftmaxRegression]:
+def _list_regressions(labels: Tensor, classes: int, axes: Sequence[Tensor]) -> list[SoftmaxRegression]:
     """Return one regression for all classes or, for flags, one for each class that ignores its difficult images."""
     if labels.ndim == 1:
-        return [SoftmaxRegression(labels, classes, torch.ones_like(labels, dtype=torch.bool))]
-    return [SoftmaxRegression((flags == PRESENT).long(), 2, flags != DIFFICULT) for flags in labels.T]
+        return [SoftmaxRegression(labels, classes, torch.ones_like(labels, dtype=torch.bool), axes)]
+    return [SoftmaxRegression((flags == PRESENT).long(), 2, flags != DIFFICULT, axes) for flags in labels.T]
 
 
 class SoftmaxRegression:
-    """A regression on the images for which `is_counted` is true. Each fit starts from the previous one."""
+    """A regression on the images for which `is_counted` is true. Each fit starts from the previous one.
 
-    def __init__(self, labels: Tensor, classes: int, is_counted: Tensor) -> None:
+    `axes` holds the eigenvalues and eigenvectors of the centred features' Gram matrix.
+    """
+
+    def __init__(self, labels: Tensor, classes: int, is_counted: Tensor, axes: Sequence[Tensor]) -> None:
         self._labels = labels
+        self._axes = axes
         self._sample_weight = is_counted.double()
         self._counts = labels[is_counted].bincount(minlength=classes).double()
         self._last: LogisticFit | None = None
@@ -111,12 +118,23 @@ class SoftmaxRegression:
             model = LogisticRegression(C=1 / rescaled, tol=tolerance, max_iter=MAX_ITERATIONS - iterations)
             iterations += self._improve(model, scaled, weight, bias)
             objective, gradient = self._measure(scaled, rescaled, weight, bias)
-            converged = gradient <= max(TOLERANCE * objective, RESOLUTION * math.sqrt(objective))
+            converged = float(gradient.abs().max()) <= max(TOLERANCE * objective, RESOLUTION * math.sqrt(objective))
             if converged or iterations >= MAX_ITERATIONS:
                 break
         total = objective * float(self._counts.sum())
+        converged = converged and self._bound_gap(scale * gradient[:, :-1], strength) <= MAX_GAP * objective
         self._last = LogisticFit(strength, weight / scale, bias, total, iterations, converged)
         return self._last
+
+    def _bound_gap(self, gradient: Tensor, strength: float) -> float:
+        """Return by how much the objective per image can at least fall, given its gradient for the unscaled weights.
+
+        Along an axis on which the features hardly vary, even a tiny gradient can hide a large gain. The curvature of
+        the cross-entropy is at most half the Gram matrix (Böhning, 1992).
+        """
+        eigenvalues, eigenvectors = self._axes
+        curvature = (eigenvalues.clamp_min(0) / 2 + strength) / self._counts.sum()
+        return float(((gradient @ eigenvectors).square() / curvature).sum() / 2)
 
     def _improve(self, model: LogisticRegression, features: Tensor, weight: Tensor, bias: Tensor) -> int:
         """Let scikit-learn continue from `weight` and `bias`, and overwrite them; return the number of iterations."""
@@ -136,12 +154,12 @@ class SoftmaxRegression:
         bias[present] = rows * model.intercept_
         return int(model.n_iter_[0])
 
-    def _measure(self, features: Tensor, strength: float, weight: Tensor, bias: Tensor) -> tuple[float, float]:
-        """Return the objective per image, and the largest component of its gradient."""
+    def _measure(self, features: Tensor, strength: float, weight: Tensor, bias: Tensor) -> tuple[float, Tensor]:
+        """Return the objective per image, and its gradient for the weights and, in the last column, the biases."""
         parameters = torch.column_stack([weight, bias]).requires_grad_()
         with torch.enable_grad():
             weight, bias = parameters[:, :-1], parameters[:, -1]
             losses = F.cross_entropy(F.linear(features, weight, bias), self._labels, reduction="none")
             objective = (losses @ self._sample_weight + strength / 2 * weight.square().sum()) / self._counts.sum()
             (gradient,) = torch.autograd.grad(objective, parameters)
-        return objective.item(), gradient.abs().max().item()
+        return objective.item(), gradient
