@@ -18,7 +18,7 @@ from harness.core.files import is_storage_failure, read_file, write_durably
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import MANIFEST, DatasetFacts
+from harness.specs.datasets import MANIFEST, DatasetFacts, is_public
 
 FORMAT_VERSION = 3  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
 
@@ -83,9 +83,12 @@ def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
         content: dict[str, Any] = json.loads(read_file(path))
         version = content["format"]
         if version != FORMAT_VERSION:
+            # --data prepares images with its own options, and other options would give other run keys
+            command = command_to_prepare(name) if is_public(name) else "`harness run --data FOLDER`"
             raise DataError(
                 f"{folder} was prepared by another version of the harness (format {version}, not {FORMAT_VERSION})",
-                f"repeat the command that prepared it, such as {command_to_prepare(name)}; finished runs stay valid",
+                f"repeat the command that prepared it, such as {command}, with the same options and any --list; "
+                "finished runs stay valid",
             )
         manifest = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
         mismatch = manifest.find_mismatch(name, facts)
