@@ -195,8 +195,8 @@ def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
         yield from _find_leftovers(runs, key, record)
     if not driver_is_running(ray_folder):
         yield from _find_caches(runs, records)
-        if (tune_folder := runs.path.parent / TUNE_FOLDER).is_dir():
-            yield measure_garbage(tune_folder, "Ray Tune's copy of the curves and validation scores")
+        for tuner in sorted(runs.path.parent.glob(f"{TUNE_FOLDER}/*/tuner.pkl")):  # other folders are the user's
+            yield measure_garbage(tuner.parent, "Ray Tune's copy of the curves and validation scores")
     for folder in sorted(find_abandoned(ray_folder.glob("*"))):
         yield measure_garbage(folder, "left by a sweep that was killed")
 

@@ -77,10 +77,12 @@ def test_tunes_results_are_a_cache_unless_a_sweep_is_writing_them(
 ) -> None:
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     site = Site(home=runs.path.parent, data=tmp_path, tracking_uri="")
-    (site.home / "tune" / "sweep").mkdir(parents=True)
+    for name in ("sweep", "mine"):
+        (site.home / "tune" / name).mkdir(parents=True)
+    (site.home / "tune" / "sweep" / "tuner.pkl").touch()
     with driver_folder(site):
         assert list(find_garbage(runs, site.ray_folder)) == []
-    assert [one.path for one in find_garbage(runs, site.ray_folder)] == [site.home / "tune"]
+    assert [one.path for one in find_garbage(runs, site.ray_folder)] == [site.home / "tune" / "sweep"]
 
 
 def test_features_are_deleted_and_their_encoders_stay(
