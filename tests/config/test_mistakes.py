@@ -28,7 +28,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     "misspelt key": (RECIPE, "weight_decay:", "weight_decya:", "optimizer.weight_decya", "weight_decay"),
     "misspelt section": (RECIPE, "data: {", "date: {", "date", "data"),
     "missing key": (RECIPE, ", trust_coefficient: 1.0e-3", "", "optimizer.trust_coefficient"),
-    "number as text in a profile": (LAPTOP, "{relative: 1.0e-4}", "{relative: 1e-4}", "relative", "0.0001"),
+    "number as text in a profile": (LAPTOP, "{relative: 1.0e-4,", "{relative: 1e-4,", "relative", "0.0001"),
     "fraction for a whole number": (RECIPE, "epochs: 300", "epochs: 3e-2", "schedule.epochs", "0.03"),
     "no number": (RECIPE, "base_lr: 0.3", "base_lr: .nan", "optimizer.base_lr"),
     "no choice": (RECIPE, "target: ema", "target: EMA", "objective.target"),

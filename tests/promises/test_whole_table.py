@@ -84,6 +84,8 @@ def use_jpeg_digits(checkout: Checkout, most_per_split: int | None = None) -> No
     """Replace the digits by their JPEG copies, because FFCV reads only those."""
     with edit_yaml(checkout.root / "experiments/profiles/laptop.yaml") as profile:
         for kind in ("pretrain", "linear"):
+            for rule in profile[kind].values():
+                rule.pop("when", None)  # the copies are a custom dataset, but need the values for the digits
             profile[kind]["data.dataset"] = {"value": "jpeg-digits"}
     images = checkout.root.with_name("images")
     write_jpeg_digits(images, most_per_split)

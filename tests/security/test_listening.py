@@ -55,10 +55,14 @@ def test_the_workers_of_a_run_listen_only_on_loopback(tmp_path: Path) -> None:
         return {"addresses": [each.laddr.ip for each in sockets if each.status == psutil.CONN_LISTEN]}
 
     setup = SimpleNamespace(
-        folder=tmp_path, placement_file=lambda name: tmp_path / name, context=SimpleNamespace(silent_rank_s=600)
+        folder=tmp_path,
+        placement_file=lambda name: tmp_path / name,
+        read_nodes=lambda _name: [],
+        has_dashboard=False,
+        context=SimpleNamespace(silent_rank_s=600, runs=str(tmp_path / "runs")),
     )
     config = {"resources": {"workers": 2, "cpus": 0.5, "gpu": 0}, "one_node": True, "avoided_nodes": []}
-    config["name"] = "listening"
+    config |= {"name": "listening", "key": "0" * 16}
     addresses = train_with_workers(lambda _device: None, list_addresses, config, setup, "run")["addresses"]
     assert len(addresses) >= 3  # Ray, the store and gloo
     assert set(addresses) <= {"127.0.0.1", "::ffff:127.0.0.1", "::1"}
