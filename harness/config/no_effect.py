@@ -135,8 +135,6 @@ def _find_reason(name: str, spec: PretrainSpec) -> str:
         reason = f"only timm models take arguments, and {spec.model.encoder} is not built by timm"
     elif name in _OF_RESNETS and spec.describe_backbone():
         reason = f"applies only to built-in ResNets with random weights; set it to {_find_value(spec, name)}"
-    elif name.startswith(VIEWS) and spec.data.views.transform:
-        reason = "applies only to built-in augmentations; change the transform's file instead"
     elif name in ("objective.beta", "objective.normalization") and objective.name == "align":
         reason = f"must be {_find_value(spec, name)} if objective.name is align"
     elif name == "objective.normalization" and objective.beta:

@@ -30,9 +30,9 @@ from harness.config.names import experiment_file_names, read_with_bases
 from harness.config.profile import Profile, choose_precision
 from harness.config.scaling import BASE_LR, OPTIMIZER, Scaling, apply_rule, scale_settings
 from harness.config.setting_files import read_kind
-from harness.config.setting_names import EVALUATION_PREFIX, VIEWS, VIEWS_KEYS, suggest_settings
+from harness.config.setting_names import EVALUATION_PREFIX, VIEWS_KEYS, suggest_settings
 from harness.config.site_settings import data_folder
-from harness.config.stack import Stack, StackReader, find_spec_class
+from harness.config.stack import TRANSFORM, Stack, StackReader, find_spec_class
 from harness.config.training_length import follow_training_length
 from harness.core.errors import ConfigError, DataError
 from harness.core.from_dict import StructureError, UnknownKeyError, from_dict
@@ -191,7 +191,9 @@ def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) ->
     named = {name: one for name, one in stack.asked.items() if one.is_literal or name in stack.of_cell}
     with _locate_mistakes(folded):
         defaults, implied = describe_backbone(folded.settings, named)
-        values = defaults | list_values(folded.settings) | implied | _adopt_normalisation(folded.settings, named)
+        values = defaults | list_values(folded.settings) | implied
+        if f"{TRANSFORM}.sha256" in values:
+            values |= {"data.mean": values[f"{TRANSFORM}.mean"], "data.std": values[f"{TRANSFORM}.std"]}
         for name, default in (cell.method.settings if cell.method else {}).items():
             key = f"{METHOD_SETTINGS_KEY}.{name}"
             values[key] = from_dict(type(default), values[key], key)
@@ -212,18 +214,6 @@ def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) ->
             base_lr = apply_rule(BASE_LR, base_lr, base_lr, rules[BASE_LR])
         spec = follow_training_length(spec, of_length, stack.usual, base_lr)
     return ResolvedRun(raw, canonical, spec, folded)
-
-
-def _adopt_normalisation(settings: Layer, named: Layer) -> dict[str, Any]:
-    """Return the MEAN and STD of a custom transform, which the values `named` must not contradict."""
-    declared = {}
-    for name in ("mean", "std"):
-        if of_transform := settings.get(f"{VIEWS}.transform.{name}"):
-            key = f"data.{name}"
-            declared[key] = of_transform.value
-            if key in named and named[key].value != of_transform.value:
-                raise StructureError(key, "differs from MEAN and STD in the transform's file; declare them only there")
-    return declared
 
 
 def _build_evaluation(folded: Folded, image_size: int, style: ViewStyle, is_complete: bool) -> ResolvedRun:

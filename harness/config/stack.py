@@ -34,6 +34,7 @@ from harness.specs.run_key import is_within_any
 from harness.specs.unused_settings import CLASS_SETTINGS, explain_unused_setting
 from harness.specs.views import FurtherViews
 
+TRANSFORM = f"{VIEWS}.transform"
 BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # the only evaluations that a method may modify
 # Like the ImageNet evaluations, these use the pretraining dataset. All others measure transfer to a fixed dataset.
 _ON_PRETRAINING_DATA = (CUSTOM_DATA_EVALUATION, "linear_raft")
@@ -215,6 +216,11 @@ def _leave_out(layers: list[Layer], values: Collection[tuple[str, str]]) -> list
 def _explain_pretraining_lack(cell: DeclaredCell, name: str, value: Any, settings: Mapping[str, Any]) -> str:
     """Return why a cell's augmentations or method cannot take a value, or an empty string if they can."""
     section, _, last = name.rpartition(".")
+    if f"{TRANSFORM}.sha256" in settings:
+        if name.startswith(f"{VIEWS}."):
+            return "applies only to built-in augmentations; change the transform's file instead"
+        if name in ("data.mean", "data.std") and value != settings[f"{TRANSFORM}.{last}"]:
+            return "differs from MEAN and STD in the transform's file; declare them only there"
     if section.startswith(f"{FURTHER_VIEWS}."):
         missing = [other for other in _OF_A_GROUP if f"{section}.{other}" not in settings]
         return f"the augmentations have no such views; new views also need {join_words(missing)}" if missing else ""

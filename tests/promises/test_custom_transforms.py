@@ -145,7 +145,7 @@ def test_a_mistake_in_the_file_is_refused(text: str, names: list[object]) -> Non
     [
         ({"set": {"blur_prob": 0, **MINE}}, "blur_prob"),
         ({"set": {**MINE, "second.hue": 0.1}}, "data.views.second.hue"),
-        ({"set": {"blur_prob": 0.5}, "grid": {"augmentations": ["byol", "mine.py"]}}, "blur_prob"),
+        ({"set": {"blur_prob": 0.5}, "grid": {"augmentations": ["mine.py"]}}, "blur_prob"),
         ({"set": {**MINE, "data.mean": [0, 0, 0], "data.std": list(IMAGENET_STD)}}, "data.mean"),
     ],
 )
@@ -153,6 +153,14 @@ def test_a_built_in_setting_beside_a_file_is_refused(options: dict[str, Any], na
     Path("mine.py").write_text(BUILDER)
     with raises_naming(harness.ConfigError, name):
         plan_runs(**options)
+
+
+def test_a_built_in_setting_applies_only_to_the_presets_of_a_grid_and_the_plan_says_so() -> None:
+    Path("mine.py").write_text(BUILDER)
+    options: dict[str, Any] = {"set": {"blur_prob": 0}, "grid": {"augmentations": ["byol", "mine.py"]}}
+    alone = plan_runs(set={"blur_prob": 0}) + plan_runs(set=MINE)
+    assert {run.key for run in plan_runs(**options)} == {run.key for run in alone}
+    assert any(mentions(note, "data.views.blur_prob", "mine") for note in harness.Study("byol", **options).plan().notes)
 
 
 def test_only_pretraining_accepts_a_transform() -> None:
