@@ -30,7 +30,7 @@ from harness.config.names import experiment_file_names, read_with_bases
 from harness.config.profile import Profile, choose_precision
 from harness.config.scaling import BASE_LR, OPTIMIZER, Scaling, apply_rule, scale_settings
 from harness.config.setting_files import read_kind
-from harness.config.setting_names import EVALUATION_PREFIX, VIEWS_KEYS, suggest_settings
+from harness.config.setting_names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS_KEYS, suggest_settings
 from harness.config.site_settings import data_folder
 from harness.config.stack import TRANSFORM, Stack, StackReader, find_spec_class
 from harness.config.training_length import follow_training_length
@@ -178,6 +178,9 @@ def _fold(stack: Stack, profile: Profile, imposed: Layer | None = None) -> Folde
     scaled = merge(paper, scaling.values, imposed)
     # a cell that ablates a dependent setting must keep its value, or its label would be wrong
     ablated = {name: scaled[name] for name in (BN_BATCH_SIZE, WARMUP) if name in stack.of_cell and name in scaled}
+    match list_values(ablated | stack.literal):
+        case {"schedule.bn_batch_size": int(part), "schedule.batch_size": int(size)} if part > size:
+            ablated.pop(BN_BATCH_SIZE, None)  # the other rows of Table 16 stay usable with a smaller batch
     return Folded(stack, paper, scaling, merge(scaled, ablated | stack.literal))
 
 
@@ -285,6 +288,9 @@ def _locate_mistakes(folded: Folded) -> Iterator[None]:
             causes = [*neighbours, *settings][:1]
         if is_within(causes[-1], key):
             key = causes[-1]
+        asked = folded.stack.asked
+        if causes[-1] not in asked and causes[-1].replace("data", EVALUATION_VIEW, 1) in asked:
+            key = key.replace("data", EVALUATION_VIEW, 1)  # a probe's crop and flip come from its view
         blamed = causes if error.conflicts_with else causes[-1:]
         where = " and ".join(dict.fromkeys(settings[name].where for name in blamed))
         raise ConfigError(f"{where}: {prefix}{key}: {problem}") from None
@@ -306,7 +312,8 @@ def _check_learning_rate(stack: Stack) -> None:
         optimizer = layer.get(OPTIMIZER, optimizer)
         if BASE_LR in layer:
             rated = optimizer
-    if BASE_LR in stack.literal and not rated.is_literal:  # the user chose it for whichever optimizer is used
+    is_override = optimizer.is_literal and OPTIMIZER in stack.of_cell
+    if is_override and BASE_LR in stack.literal and not rated.is_literal:  # as if both were in `--set`
         return
     if rated.value != optimizer.value and not (rated.value in ADAMS and optimizer.value in ADAMS):
         problem = f"{OPTIMIZER}: {optimizer.value} would use a learning rate meant for {rated.value}"

@@ -88,6 +88,8 @@ def draw_commands(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, str], str,
     if "data.views" not in values and draw(st.booleans()):
         values["data.views"] = draw(st.sampled_from(VALUES["data.views"]))
     places = {name: draw(st.sampled_from(PLACES)) for name in values}
+    if places.get("optimizer.base_lr") == "base":  # a file that changes the optimizer of its base needs its own rate
+        places["optimizer.base_lr"] = "file"
     recipe = draw(st.sampled_from(["byol", "simclr", "raft_r18_300ep", "supervised_r50"]))
     methods = draw(st.lists(st.sampled_from(["moco", "dino", "vicreg", "simsiam"]), max_size=2, unique=True))
     return values, places, recipe, {"method": methods, "profile": draw(st.sampled_from(profile_names()))}

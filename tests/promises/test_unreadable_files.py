@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.tracking.records import RecordError, RunsFolder, add_checksum, read_record_file, read_spec
-from tests.support.messages import mentions, raises_naming
+from harness.tracking.records import add_checksum, read_record_file
+from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_scores, run_here
 from tests.support.sweeps import saved_file
 
@@ -38,18 +38,19 @@ def test_an_experiment_with_an_unknown_key_keeps_its_file_and_its_results(
     assert read_scores("mine") == scores
 
 
-def test_a_run_whose_spec_has_an_unknown_setting_keeps_its_results() -> None:
+def test_a_run_whose_spec_has_an_unknown_setting_keeps_its_results(capsys: pytest.CaptureFixture[str]) -> None:
     run_here("byol", *SHORT, "--name", "mine")
     scores = read_scores("mine")
     for file in Path("home/runs").glob("*/spec.json"):
         file.write_text(file.read_text().replace("flip_prob", "flip"))
-    for file in Path("home/runs").glob("*/record.json"):
+    for file in Path("home/runs").glob("*/*/record.json"):
         record = read_record_file(file)
         assert record is not None
         spec = json.loads(json.dumps(record.spec).replace("flip_prob", "flip"))
         file.write_text(json.dumps(add_checksum(replace(record, spec=spec))))
-    with raises_naming(RecordError, "spec.json"):
-        read_spec(RunsFolder(Path("home/runs")), record.key)
     assert read_scores("mine") == scores
-    for command in ("plan mine", "explain mine:byol", "export mine:byol", "export results", "mlflow sync", "clean"):
+    for command in ("plan mine", "explain mine:byol", "export results", "mlflow sync", "clean"):
         assert main(command.split()) == 0
+    capsys.readouterr()
+    assert main(["export", "mine:byol"]) == 2
+    assert mentions(capsys.readouterr().err, "spec.json")
