@@ -181,7 +181,7 @@ def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
     assert mentions(note, "BYOL", "medium", "small", *counts)
 
     pretrain(f"--data medium {TINY} --name clean")
-    pretrain("--data medium --evaluate none --set precision=float32 --set model.weights=mine --name continued")
+    pretrain(f"--data medium --evaluate none {TINY} --set model.weights=mine --name continued")
     execute("evaluate mine clean continued --data garden --name later")
     (note,) = find_notes("later")
     assert mentions(note, "mine", "continued", "garden", "small", *counts)
