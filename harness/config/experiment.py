@@ -109,7 +109,7 @@ class Origin:
 
 @dataclass(frozen=True, kw_only=True)
 class Experiment:
-    """What an experiment runs. Its YAML file has these keys and the keys of `Display`, and may begin with `extends:`.
+    """Declares the runs of an experiment. Its YAML file has these keys, those of `Display`, and maybe `extends:`.
 
     The rows come from `cells`, `methods` and `encoders`. `set`, `data`, `grid` and `paired` apply to every row that has
     the given settings. Evaluation settings have the prefix `evaluate.`.

@@ -19,7 +19,7 @@ OPTIMIZER = "optimizer.name"
 
 
 class Scaling(NamedTuple):
-    """What a profile does to a run.
+    """Holds the rules that a profile applies to a run, and the values that they give.
 
     Attributes:
         rules: the rule for each setting.
