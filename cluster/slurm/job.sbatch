@@ -90,9 +90,15 @@ exec_on() {
 
 # Keep the waiting jobs of this array off this node, which is now free and would otherwise get one after another.
 exclude_node() {
-  local excluded
+  local excluded nodes
+  nodes=$(sinfo --noheader --Node --partition="${SLURM_JOB_PARTITION:-}" --format=%N | wc -l)
   excluded=$(squeue --noheader --jobs="$SLURM_ARRAY_JOB_ID" --format=%x | grep -v '^(null)$' | xargs -rn1 scontrol show hostnames)
-  excluded=$(xargs -n1 <<<"$excluded $SLURMD_NODENAME" | sort -u | paste -sd,)
+  excluded=$(xargs -n1 <<<"$excluded $SLURMD_NODENAME" | sort -u)
+  if [ "$(wc -l <<<"$excluded")" -gt $((nodes / 2)) ]; then # broken runs would exclude every node, and wait for ever
+    say "$SLURMD_NODENAME is not excluded, because the array must keep half of the partition; if runs fail everywhere, read their logs"
+    return
+  fi
+  excluded=$(paste -sd, <<<"$excluded")
   say "the waiting jobs of this array now avoid $excluded"
   scontrol update JobId="$SLURM_ARRAY_JOB_ID" ExcNodeList="$excluded" &>/dev/null # reports an error for each running job
 }

@@ -175,6 +175,15 @@ def test_a_job_of_an_array_leaves_a_faulty_node_and_touches_no_other_job(user: S
     assert (user.slurm.folder / "signalled").read_text() == f"{JOB}_3"
 
 
+def test_an_array_keeps_half_of_its_partition(user: Submitter) -> None:
+    """Broken runs fail on every node, and jobs that exclude all nodes would stay in the queue."""
+    with user.start("harness", SLURM_ARRAY_JOB_ID=str(JOB), SLURM_ARRAY_TASK_ID="3", PARTITION_SIZE="3") as job:
+        job.until((user.root / "command").exists)
+        Path(user.recorded("command")[1]["HARNESS_REQUEUE_FILE"]).write_text("on another node")
+        log, _ = job.communicate()
+    assert user.slurm.asked == [f"requeue {JOB}_3"], log
+
+
 def test_a_slow_start_of_ray_is_retried_on_every_node(user: Submitter) -> None:
     code, log = user.finish("harness", CODE="0", RAY_FAILS="2")
     assert code == 0, log

@@ -54,7 +54,11 @@ for step in pathlib.Path(__file__).parent.glob("step.*"):
     with contextlib.suppress(ProcessLookupError):
         os.kill(int(step.suffix[1:]), signal.Signals[sys.argv[1].replace("--signal=", "SIG")])
 """
-SINFO = "print('127.0.0.1')"
+SINFO = """
+import os, sys
+nodes = [f"node{index}" for index in range(int(os.environ.get("PARTITION_SIZE", "8")))]
+print(*(nodes if "--Node" in sys.argv else ["127.0.0.1"]), sep="\\n")
+"""
 # The user has excluded node7.
 SQUEUE = """
 import pathlib, sys
