@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
 from importlib.util import find_spec
 from itertools import chain
+from pathlib import Path
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.names import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, Profile
 from harness.config.scale_notices import list_scale_notices
+from harness.core.custom_code import hash_code
+from harness.core.files import read_file
+from harness.core.paths import display_path
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
 from harness.planning.cost import (
     DEFAULT_CORES_A_GPU,
@@ -29,10 +34,11 @@ from harness.planning.plan import NeededRun, Plan, PlannedRun, make_plan, name_r
 from harness.planning.simulation import Schedule, kept_disk_bytes, simulate_schedule
 from harness.planning.site import Site
 from harness.specs.base import Spec
+from harness.specs.code_file import CODE_PATHS
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.tracking.code_version import name_files
-from harness.tracking.records import FINISHED_STATES, Record, RunsFolder
+from harness.tracking.code_version import current_commit, name_files
+from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, list_code_copies
 from harness.tracking.run_index import read_index
 
 NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
@@ -290,28 +296,62 @@ def advise_on_toy_data(expansions: Sequence[ExpandedTable], say: Say) -> None:
         )
 
 
-def warn_of_other_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site) -> set[str]:
-    """Warn if missing results exist with different settings, and return the ids of the affected tables."""
-    missing = {run.key for run in runs if run.is_missing}
+def warn_of_other_results(
+    expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site, redefined: Container[str] = ()
+) -> set[str]:
+    """Warn if missing results exist with different settings or code, and return the ids of the affected tables.
+
+    Different settings are expected in the `redefined` tables, so these get a warning only about edited files.
+    """
     tables = set()
     for expansion in expansions:
-        index = read_index(site.home, expansion.profile, expansion.name)
-        found = []
-        for replicate in expansion.replicates:
-            if replicate.evaluation_key not in missing:
-                continue
-            earlier_keys = set(index.get(f"{replicate.cell}:{replicate.seed}", ())) - set(replicate.keys)
-            if record := _find_latest_result(earlier_keys, replicate.evaluation.kind, site.runs):
-                found.append((replicate, record))
+        found = _find_earlier_results(expansion, runs, site)
         if not found:
+            continue
+        tables.add(expansion.table)
+        if _warn_of_edited_files(expansion.name, found, site.runs) or expansion.table in redefined:
             continue
         replicate, record = found[0]
         differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other input runs"
         problem = f"found {pluralize(len(found), 'earlier result')} with different settings ({differences})"
-        remedy = f"to use them, check out commit {record.commit[:7]} and restore the settings and {PRECISION_VARIABLE}"
+        remedy = "to use them, restore these settings"
+        if "precision was" in differences:
+            remedy += f" and {PRECISION_VARIABLE}"
+        if record.commit[:7] != current_commit()[:7]:  # an update may have changed a built-in recipe
+            remedy += f", or check out commit {record.commit[:7]}"
         print_notice(f"{expansion.name}: {problem}; {remedy}")
-        tables.add(expansion.table)
     return tables
+
+
+def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellReplicate, Record]], runs: RunsFolder) -> bool:
+    """Name each method or transform file whose edit has left results unused; return whether there is such a file."""
+    old_copies = defaultdict[str, list[Path]](list)  # by the name of the user's file; a copy for each result
+    for replicate, record in found:
+        encoder = _read_subject(record, runs) or record
+        for copy_name, sha256 in list_code_copies(replicate.encoder).items():
+            copy = runs.run_folder(encoder.key) / copy_name
+            if copy.exists() and hash_code(read_file(copy)) != sha256:
+                old_copies[CODE_PATHS.get(sha256, copy).name].append(copy)
+    for name, copies in old_copies.items():
+        problem = f"{name} has changed, which leaves {pluralize(len(copies), 'earlier result')} unused"
+        print_notice(f"{experiment}: {problem}; the old version is in {display_path(copies[0])}")
+    return bool(old_copies)
+
+
+def _find_earlier_results(
+    expansion: ExpandedTable, runs: Sequence[NeededRun], site: Site
+) -> list[tuple[CellReplicate, Record]]:
+    """Return each seed of a cell whose result is missing but exists under another run key, with the latest record."""
+    missing = {run.key for run in runs if run.is_missing}
+    index = read_index(site.home, expansion.profile, expansion.name)
+    found = []
+    for replicate in expansion.replicates:
+        if replicate.evaluation_key not in missing:
+            continue
+        earlier_keys = set(index.get(f"{replicate.cell}:{replicate.seed}", ())) - set(replicate.keys)
+        if record := _find_latest_result(earlier_keys, replicate.evaluation.kind, site.runs):
+            found.append((replicate, record))
+    return found
 
 
 def _find_latest_result(keys: Iterable[str], kind: str, runs: RunsFolder) -> Record | None:
@@ -320,11 +360,16 @@ def _find_latest_result(keys: Iterable[str], kind: str, runs: RunsFolder) -> Rec
     return max(finished, key=lambda record: record.started_unix_s, default=None)
 
 
+def _read_subject(evaluation: Record, runs: RunsFolder) -> Record | None:
+    """Return the record of the encoder that a run has evaluated, if there is one."""
+    subject = evaluation.spec.get("subject")
+    return runs.read_all([subject]).get(subject) if subject else None
+
+
 def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolder) -> list[str]:
     """List the settings that differ between an earlier evaluation (including its encoder) and the current cell."""
     differences = _compare_settings(earlier, replicate.evaluation)
-    subject = earlier.spec.get("subject")
-    if subject and replicate.pretraining and (encoder := runs.read_all([subject]).get(subject)):
+    if replicate.pretraining and (encoder := _read_subject(earlier, runs)):
         differences = _compare_settings(encoder, replicate.encoder) + differences
     return list(dict.fromkeys(differences))
 

@@ -16,7 +16,7 @@ from tests.support.foreign_encoders import PYTHON_ENCODER
 from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_plan, run_here, write_jpeg_digits
 from tests.support.stress.cheap_runs import TRAINING_CODE, CheapRuns
-from tests.support.stress.workspace import Workspace, write_version
+from tests.support.stress.workspace import METHOD, TRANSFORM, Workspace, write_version
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
@@ -179,6 +179,27 @@ def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixtu
     assert "optimizer.momentum" in "".join(capsys.readouterr())
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("cheap_runs")
+@pytest.mark.parametrize(
+    ("file", "command"),
+    soak_except([(METHOD, ["run", "--debug"]), (METHOD, ["plan"]), (TRANSFORM, ["report"])], (METHOD, ["plan"])),
+)
+def test_an_edited_file_is_named_with_its_old_copy(
+    file: str, command: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    experiment = [METHOD, "--set", f"augmentations={TRANSFORM}", "--name", "mine"]
+    run_here(*experiment)
+    old = Path(file).read_text()
+    write_version(file, 1)
+    capsys.readouterr()
+    assert main([*command, *experiment]) == 0
+    (notice,) = capsys.readouterr().err.splitlines()
+    assert [name for name in (METHOD, TRANSFORM) if mentions(notice, name)] == [file]
+    assert Path(notice.split()[-1]).read_text() == old
+    assert "HARNESS_PRECISION" not in notice
+
+
 @pytest.mark.soak
 def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixture[str]) -> None:
     shutil.copy(CHECKOUT / "examples/methods/barlow_twins.py", "mine.py")
@@ -190,5 +211,5 @@ def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixtu
     assert main(["plan", *command]) == 0
     assert main(["report", "5b", "--set", "model.weights=net.py"]) == 0
     said = "".join(capsys.readouterr())
-    assert "objective.method.sha256" in said
+    assert "mine.py" in said
     assert not re.search("[0-9a-f]{64}", said)
