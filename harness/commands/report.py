@@ -26,5 +26,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 @unique_notices()
 def report(pdf: bool, columns: int, **arguments: Any) -> int:
     """Write and print a report."""
-    print_lines(make_study(arguments).report(pdf=pdf, columns=columns).lines)
+    study = make_study(arguments)
+    study.save_display()
+    print_lines(study.report(pdf=pdf, columns=columns).lines)
     return 0

@@ -24,6 +24,7 @@ from harness.config.experiment import (
     format_yaml,
     name_best,
     read_experiment,
+    read_saved,
 )
 from harness.config.names import EXPERIMENT_FILE, locate_files, map_files, profile_names, read_user_file
 from harness.config.setting_files import map_encoders
@@ -41,6 +42,8 @@ REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do no
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
 SAVED_FILE = "saved.json"  # in the same folder; maps the hash of the definition to the time when it was saved
 _WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", *DISPLAY_KEYS}  # they change no run
+# `report` saves these options, but not `--test`, so that looking at all test results once does not reveal them for good
+_REPORT_KEYS = ("caption", "baseline", "differences", "plus_minus", "matrix", "wide")
 _TEXT_OPTIONS = ("--label", "--caption")
 _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
 
@@ -195,6 +198,30 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
         _write_datasets(folder, expansion)
         _write_definition(folder, definition)
     return earlier
+
+
+def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> list[str]:
+    """Add the labels, caption and layout from a command's options to the saved experiment; return the changed keys.
+
+    Nothing is saved if no experiment with the same runs has been saved under this name. Text from a file is never
+    saved here, because saving makes its LaTeX trusted.
+    """
+    options = {key for key, place in experiment.origin.places.items() if place.startswith("--")}
+    if options.isdisjoint(("labels", *_REPORT_KEYS)) or is_superseded(experiment):
+        return []
+    saved = read_saved(experiment.name)
+    if saved is None:
+        return []
+    display = experiment.display
+    labels = {name: text for name, text in saved.display.labels.items() if f"labels.{name}" not in options}
+    labels |= {name: text for name, text in display.labels.items() if f"labels.{name}" in options}
+    updated = saved.with_display(
+        labels=labels, **{key: getattr(display, key) for key in _REPORT_KEYS if key in options}
+    )
+    changes = list_changes(updated) or []
+    if changes:
+        save_experiment(updated, expansion)
+    return changes
 
 
 def list_saved_files(folder: Path) -> list[Path]:

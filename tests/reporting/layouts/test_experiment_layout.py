@@ -203,6 +203,34 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("drawn")
+def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write: Callable[..., Record]) -> None:
+    declare([*SWEEP, *TAU, "--label", "untrained=Random"])
+    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    assert main(["report", *SWEEP[1:], *TAU, "--label", "tau=Decay", "--caption", "Slow.", "--test", "all"]) == 0
+    caption, rows = report_rows()
+    assert caption.endswith("** Slow.")
+    assert [row[0] for row in rows] == ["Decay", "0.9", "0.99", "Random"]
+    assert rows[1][-1] == ""
+    assert main(["report", "mine", "--label", "tau=", "--caption", ""]) == 0
+    display = Study("mine").experiments[0].display
+    assert (display.labels, display.caption) == ({"untrained": "Random"}, "")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn")
+def test_a_report_saves_neither_other_runs_nor_the_text_of_a_file() -> None:
+    declare([*SWEEP, *TAU])
+    before = saved_file("mine").read_text()
+    assert main(["report", "mine", "--grid", "tau=0.5,0.6", "--caption", "Other runs."]) == 0
+    assert saved_file("mine").read_text() == before
+    Path("mine.yaml").write_text(before + "caption: Theirs.\nlabels: {untrained: Theirs}\n")
+    assert main(["report", "mine.yaml", "--label", "tau=Decay"]) == 0
+    display = Study("mine").experiments[0].display
+    assert (display.labels, display.caption) == ({"objective.tau_base": "Decay"}, "")
+
+
+@pytest.mark.slow
 def test_a_label_without_latex_is_plain_text_in_every_file(
     write: Callable[..., Record], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -197,7 +197,8 @@ class RandomCommands(RuleBasedStateMachine):
     def report(self, name: str) -> None:
         """Check the written table, which is built from MLflow's copies of the records."""
         with self._check_step():
-            answer = self._command("report", name)
+            caption = [] if name == TABLE else self.random.choice([[], ["--caption", "Saved with the experiment."]])
+            answer = self._command("report", name, *caption)
         assert answer.code == 0
         assert answer.warnings or not self.shown[name].warnings
         if not self.shown[name].numbers:  # the files may be kept from other settings
