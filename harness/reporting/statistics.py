@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 CONFIDENCE = 0.95
 INTERVAL_NAME = f"{100 * CONFIDENCE:g} % CI"
+INTERVAL_SEEDS = 3  # two seeds would give 12.7 standard errors on each side, which can exceed 100 points
+TOO_FEW_SEEDS = "a confidence interval needs three seeds"
 MARGIN_POINTS = 1.0
 PAPER_SEEDS = 3
 MAX_HIDDEN_HALF_RANGE = 0.25  # in points; like the paper, we print only larger half-ranges
@@ -255,16 +257,20 @@ class Difference:
         """Return whether all seeds on both sides have finished, without a failure or a divergence."""
         return self.number.status == self.baseline.status == "complete"
 
+    @property
+    def has_too_few_seeds(self) -> bool:
+        return min(self.number.seeds, self.baseline.seeds) < INTERVAL_SEEDS
+
     @cached_property
     def interval(self) -> tuple[float, float] | None:
-        """Return the confidence interval; None if the seeds do not vary, which leaves the noise unknown, not zero."""
+        """Return the confidence interval; None if too few seeds, or equal differences, leave the noise unknown."""
+        if self.has_too_few_seeds:
+            return None
         if self.is_paired:
             ends = paired_interval(self.by_seed.values())
         else:
             ends = welch_interval(self.baseline.values.values(), self.number.values.values())
-        if ends is None or math.isclose(*ends, abs_tol=1e-9):
-            return None
-        return ends
+        return None if math.isclose(*ends, abs_tol=1e-9) else ends
 
     @property
     def is_one_run(self) -> bool:
@@ -291,6 +297,7 @@ class Difference:
             "the validation split is used for tuning": ".valid." in self.number.metric,
             "missing or diverged seeds": not self.is_complete,
             "only one pretraining run": self.is_one_run and not self.paper,
+            TOO_FEW_SEEDS: self.has_too_few_seeds and not self.is_one_run,
             "all seeds give the same difference": self.interval is None and not self.is_one_run,
         }
         for words, applies in obstacles.items():
@@ -381,20 +388,13 @@ def qualify_verdict(words: str, is_one_run: bool, is_toy: bool) -> str:
 # Intervals
 
 
-def paired_interval(differences: Collection[float]) -> tuple[float, float] | None:
-    """Return the confidence interval of the paired t-test; None for a single pair."""
-    if len(differences) < 2:
-        return None
+def paired_interval(differences: Collection[float]) -> tuple[float, float]:
+    """Return the confidence interval of the paired t-test."""
     return _t_interval(mean(differences), _standard_error(differences), len(differences) - 1)
 
 
-def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float] | None:
-    """Return the confidence interval of Welch's t-test for the mean of `second` minus the mean of `first`.
-
-    Return None if one of them has fewer than two results, because their variation is then unknown.
-    """
-    if min(len(first), len(second)) < 2:
-        return None
+def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float]:
+    """Return the confidence interval of Welch's t-test for the mean of `second` minus the mean of `first`."""
     difference = mean(second) - mean(first)
     error = math.hypot(_standard_error(first), _standard_error(second))
     if error == 0:

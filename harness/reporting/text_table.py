@@ -12,7 +12,7 @@ from typing import Literal
 from harness.config.labels import title_dataset
 from harness.reporting.frame import MarkCounts
 from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, Row, cells_by_group
-from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, CellNumber, Difference
+from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, TOO_FEW_SEEDS, CellNumber, Difference
 from harness.reporting.table import Table, format_setting
 from harness.specs.datasets import is_synthetic
 from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
@@ -463,9 +463,11 @@ def _explain_differences(table: Table) -> Iterator[str]:
         line += f" [{INTERVAL_NAME} of the paired t-test]"
     if any(difference.is_significant for difference in differences):
         line += "; bold if significant"
+    if any(difference.ours is not None and difference.has_too_few_seeds for difference in differences):
+        line += f"; {TOO_FEW_SEEDS}"
     yield f"{line}."
     if any(difference.ours is not None and not difference.is_paired for difference in differences):
-        yield "(unpaired) the seeds differ, so the interval is from Welch's t-test."
+        yield "(unpaired) the seeds differ, so any interval is from Welch's t-test."
     if any(difference.interval and not difference.repeats_training for difference in differences):
         yield "Significance is not assessed where the seeds repeat only the evaluation."
 

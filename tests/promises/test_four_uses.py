@@ -101,7 +101,7 @@ def test_a_sweep_trains_each_combination_once() -> None:
 def compare_with_simclr(*options: str) -> pd.DataFrame:
     """Run the README's comparison, and return the test results of its table by cell."""
     methods = ["--method", BARLOW, "--method", "simclr", "--grid", "optimizer.base_lr=0.2,0.8"]
-    run_here(*methods, *options, *SHORT, "--seeds", "2", "--baseline", "simclr", "--differences", "--name", "barlow")
+    run_here(*methods, *options, *SHORT, "--seeds", "3", "--baseline", "simclr", "--differences", "--name", "barlow")
     table = read_table("barlow").query("cell != 'untrained'")
     return table[table["metric"] == TEST_SCORE].set_index("cell")
 
@@ -111,7 +111,7 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
     winners = compare_with_simclr()
     barlow, simclr = sorted(winners.index)
     results = harness.results("barlow").query("cell != 'untrained'")
-    assert len(results[results["metric"] == VALIDATION_SCORE].groupby(["cell", "seed"])) == 2 * 2 * 2
+    assert len(results[results["metric"] == VALIDATION_SCORE].groupby(["cell", "seed"])) == 2 * 2 * 3
     scores = results[results["metric"] == TEST_SCORE].pivot(index="seed", columns="cell", values="value")
     difference = (scores[barlow] - scores[simclr]).mean()
     interval = stats.ttest_rel(scores[barlow], scores[simclr]).confidence_interval()

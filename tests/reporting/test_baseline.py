@@ -16,7 +16,7 @@ from harness.core.errors import ConfigError
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown, render_notes
-from harness.reporting.statistics import qualify_verdict
+from harness.reporting.statistics import TOO_FEW_SEEDS, qualify_verdict
 from harness.reporting.table import Table
 from harness.reporting.table_files import write_table
 from harness.reporting.text_table import format_difference, format_our_number, legend_lines
@@ -105,6 +105,18 @@ def test_without_a_published_difference_a_verdict_needs_several_runs(
     assert replace(difference, number=replace(difference.number, paper=None)).verdict == (verdict and VERDICTS[verdict])
 
 
+@pytest.mark.parametrize("seeds", [2, 3])
+def test_two_seeds_give_no_interval_and_no_verdict_but_the_reason(seeds: int) -> None:
+    table = build(
+        state=lambda cell, seed: "pending" if (cell, seed) == ("simclr", 2) else "done", differences=True, seeds=seeds
+    )
+    difference = table.differences["byol", TOP1]
+    assert difference.ours == pytest.approx(np.mean(BYOL[:seeds]) - np.mean(SIMCLR[:2]))
+    assert (difference.interval, difference.verdict, difference.is_significant) == (None, "", False)
+    assert any(TOO_FEW_SEEDS in line for line in legend_lines(table))
+    assert (TOO_FEW_SEEDS in table.conclusions["byol", "simclr"]) == difference.is_complete
+
+
 def test_an_interval_around_zero_has_no_sign() -> None:
     difference = build().differences["byol", TOP1]
     close = replace(difference.baseline, values={0: 72.2, 1: 72.7, 2: 71.1})
@@ -114,13 +126,13 @@ def test_an_interval_around_zero_has_no_sign() -> None:
 
 @pytest.mark.parametrize("fate", ["pending", "failed"])
 def test_a_seed_without_a_partner_is_reported_and_kept(fate: str) -> None:
-    table = build(state=lambda cell, seed: fate if (cell, seed) == ("simclr", 2) else "done", differences=True)
-    truth = stats.ttest_ind(BYOL[:3], SIMCLR[:2], equal_var=False).confidence_interval()
+    table = build(state=lambda cell, seed: fate if (cell, seed) == ("simclr", 3) else "done", differences=True, seeds=4)
+    truth = stats.ttest_ind(BYOL[:4], SIMCLR[:3], equal_var=False).confidence_interval()
     difference = table.differences["byol", TOP1]
     assert difference.interval == pytest.approx(tuple(truth))
     assert (difference.is_paired, difference.verdict) == (False, "")
     assert mentions(table.conclusions["byol", "simclr"], difference.describe_seeds("BYOL"), difference.obstacle)
-    assert mentions(difference.describe_seeds("BYOL"), "SimCLR", 1, 2, 3)
+    assert mentions(difference.describe_seeds("BYOL"), "SimCLR", 1, 3, 4)
     assert not format_difference(difference).endswith("]"), "a remark follows the interval"
     paired = replace(table, differences=build(differences=True).differences)
     assert set(legend_lines(table)) - set(legend_lines(paired)), "the legend explains the remark"

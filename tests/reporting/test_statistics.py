@@ -258,10 +258,9 @@ def test_the_interval_is_that_of_welchs_test() -> None:
         assert welch_interval(first.tolist(), second.tolist()) == pytest.approx(tuple(truth))
 
 
-def test_a_single_result_has_no_interval_and_equal_ones_a_point() -> None:
-    assert welch_interval([70.0], [71.0, 72.0]) is None
+def test_equal_results_give_a_point_and_extreme_results_no_error() -> None:
     assert welch_interval([70.0, 70.0], [71.0, 71.0]) == (1.0, 1.0)
-    assert welch_interval([1e300, -1e300], [0.0, 0.0]) is not None, "extreme results must not cause an error"
+    assert welch_interval([1e300, -1e300], [0.0, 0.0]) == pytest.approx((-12.706e300, 12.706e300), rel=1e-4)
 
 
 @pytest.mark.parametrize("seeds", [2, 3, 5])
