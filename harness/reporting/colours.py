@@ -1,4 +1,4 @@
-"""Give each method one colour, in every figure and on the HTML page."""
+"""Give each method one colour, in every figure and on the HTML page, and list the colours for swept values."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ EXAMPLE_COLOURS = {
     "SimSiam": "#56b4e9",
     "VICReg": "#c2185b",
 }
+# for the values of a sweep; the first colours are the easiest to tell apart
+VALUE_COLOURS = ("#0072b2", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8e5ec9", "#999933", "#c2185b")
 
 
 def choose_colour(name: str) -> str:

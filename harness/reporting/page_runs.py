@@ -8,12 +8,13 @@ import os
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
 from harness.config.expanded_table import ExpandedTable
-from harness.reporting.colours import METHOD_COLOURS, choose_colour
+from harness.reporting.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
 from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.table import Table
@@ -270,6 +271,7 @@ def _describe_cells(
 ) -> dict[str, dict[str, Any]]:
     """Return the entries of a plot's legend, for the cells of a table that have curves."""
     names = table.layout.cell_names()
+    colours = _choose_colours(expansion, names)
     described = {}
     for row in table.rows:
         for cell in cells_by_group(row).values():
@@ -282,13 +284,25 @@ def _describe_cells(
             known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
             described[f"{expansion.table}:{cell}"] = {
                 "name": names[cell] + format_signs(count_marks(seeds), known),
-                "colour": _choose_cell_colour(names[cell]),
+                "colour": colours[cell],
                 "keys": keys,
             }
     return described
 
 
-def _choose_cell_colour(name: str) -> str:
+def _choose_colours(expansion: ExpandedTable, names: Mapping[str, str]) -> dict[str, str]:
+    """Give each combination of swept values a colour, and every other cell the colour of its method.
+
+    Methods with the same values share a colour, and the page's script gives them different dashes.
+    """
+    swept = {cell.name: repr(cell.combination) for cell in expansion.declared.values() if cell.combination}
+    colours = {cell: _choose_method_colour(name) for cell, name in names.items() if cell not in swept}
+    free = [colour for colour in VALUE_COLOURS if colour not in colours.values()]
+    by_values = dict(zip(dict.fromkeys(swept.values()), cycle(free or VALUE_COLOURS)))
+    return colours | {cell: by_values[values] for cell, values in swept.items()}
+
+
+def _choose_method_colour(name: str) -> str:
     """Return the colour of a cell's method, which the papers' tables may name after a setting: `256, SimCLR`."""
     for label in name.split(", "):
         if label.partition(" (")[0] in METHOD_COLOURS:

@@ -224,10 +224,15 @@ def _plot_cells(axes: Axes, cells: pd.DataFrame, **style: Any) -> Line2D:
 
 
 def _plot_baselines(axes: Axes, baselines: pd.DataFrame) -> list[Line2D]:
+    """Draw each baseline as a horizontal line, with the table's ± as a band."""
     lines = []
     for cell, dashes in zip(baselines.to_dict("records"), cycle(BASELINE_DASHES)):
         label = f"{cell['name']}: {cell['text']}"
         lines.append(axes.axhline(cell["y"], label=label, color=cell["colour"], linestyle=dashes, linewidth=1))
+        if cell["plus_minus"] > 0:
+            low = cell["y"] - cell["plus_minus"]
+            high = cell["y"] + cell["plus_minus"]
+            axes.axhspan(low, high, color=cell["colour"], alpha=0.15, linewidth=0)
     return lines
 
 

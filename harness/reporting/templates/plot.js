@@ -9,7 +9,7 @@ function shape(tag, attributes, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
 
-/** Return the attributes of each entry's lines: its method's colour, and a dash pattern that is new for that colour. */
+/** Return the attributes of each entry's lines: its colour, and a dash pattern that is new for that colour. */
 function strokes(entries) {
   return entries.map(({ colour }, place) => {
     const earlier = entries.slice(0, place).filter((entry) => entry.colour === colour).length;

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
 from harness.config.expand import expand_table
 from harness.config.labels import UNTRAINED_TITLE
+from harness.planning.site import read_site
 from harness.reporting.colours import GREY, choose_colour
 from harness.study.study import Study
 from harness.tracking.records import Record
@@ -88,6 +91,22 @@ def test_baselines_are_lines_and_an_unknown_formula_is_drawn_as_text(write: Writ
     assert [list(line.get_ydata()) for line in panel.lines] == [[60, 70], [65, 65], [40, 40]]
     assert read_legend(figure) == ["BYOL", r"\$\x\$: 65.0", f"{UNTRAINED_TITLE}: 40.0"]
     assert not figure.legends[0].get_window_extent().overlaps(panel.get_tightbbox())
+
+
+@pytest.mark.slow
+def test_a_baseline_has_a_band_and_each_swept_value_a_colour_on_the_page(write: Write, drawn: list[Figure]) -> None:
+    declare([*SWEEP, *TAU, "--method", "simclr", "--seeds", "2"])
+    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "simclr": 65.0})
+    runs = read_site().runs
+    for key in expand_table("mine", "laptop").with_cells(["tau_base0.9", "tau_base0.99", "simclr"]).encoders():
+        runs.metric_log(key).append(1, {"pretrain.loss": 1.0})
+    (band,) = draw(drawn).axes[0].patches
+    assert (band.get_y(), band.get_height()) == (65, 1)
+    assert to_hex(band.get_facecolor()) == choose_colour("SimCLR")
+    page = Path("experiments/mine/laptop/index.html").read_text()
+    simclr, *swept = re.findall(r'"colour":"(#\w+)"', page)
+    assert simclr == choose_colour("SimCLR")
+    assert len({simclr, *swept}) == 3
 
 
 @pytest.mark.slow
