@@ -291,7 +291,7 @@ class NameResolver:
         return resolved
 
     def _resolve_label(self, word: str, varied: Collection[str]) -> str:
-        found = find_settings(word, varied)
+        found = find_settings(word, {*varied, *self._full_names.values()})
         return self._full_names.get(word, found[0] if len(found) == 1 else word)
 
     def resolve_settings(self, values: Mapping[str, Any], place: str = "", prefix: str = "") -> dict[str, Any]:
