@@ -55,6 +55,10 @@ class NodeError(Exception):
     """A failure on other nodes. The arguments are a one-line reason and the Ray node ids."""
 
 
+class UnusableGpuError(NodeError):
+    """A failure for which the node is certainly to blame, because its GPU has not passed the self-test."""
+
+
 @contextmanager
 def connect_to_ray(address: str | None) -> Iterator[bool]:
     """Connect to Ray, and yield whether it has a dashboard. Without an address, run a local Ray for the block."""

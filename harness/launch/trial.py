@@ -29,7 +29,7 @@ from harness.core.parallel_map import start_daemon_call
 from harness.execution.compile_check import check_compilations
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cluster import NodeError, check_this_node, find_own_node
+from harness.launch.cluster import NodeError, UnusableGpuError, check_this_node, find_own_node
 from harness.launch.driver import TrialSetup
 from harness.launch.train import Report, RunInterruptedError, train_with_workers
 from harness.launch.tune_results import describe_end, report_curve
@@ -130,6 +130,9 @@ def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | Nod
     """Check these runs' compiled code on this GPU; return the notes or the error (Ray would print it if raised)."""
     try:
         require_gpu(context.device)
+    except UserError as error:
+        return UnusableGpuError(str(error), [find_own_node()])
+    try:
         return check_compilations(keys, context)
     except UserError as error:
         return NodeError(str(error), [find_own_node()])

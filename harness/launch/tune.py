@@ -35,6 +35,7 @@ from harness.launch.cluster import (
     NODE_LABEL,
     Node,
     NodeError,
+    UnusableGpuError,
     avoid_nodes,
     check_resources_fit,
     connect_to_ray,
@@ -215,9 +216,12 @@ def _check_compiled_code(
         failures = [answer for answer in answers if isinstance(answer, NodeError)]
         if not failures:
             break
-        reason, nodes = failures[0].args
+        failure = next((one for one in failures if isinstance(one, UnusableGpuError)), failures[0])
+        reason, nodes = failure.args
         failed_nodes += nodes
         if len(failed_nodes) > _count_retries(len(gpu_nodes)) or gpu_nodes.issubset(failed_nodes):
+            if isinstance(failure, UnusableGpuError):
+                request_other_node()
             raise ConfigError(_locate_error(reason, nodes))
         say(f"retrying the check: {_locate_error(reason, nodes)}")
     for note in dict.fromkeys(chain.from_iterable(answers)):

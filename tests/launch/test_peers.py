@@ -6,12 +6,14 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core import lease
+from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.launch import peers
 from harness.launch import queue as queue_module
@@ -27,10 +29,11 @@ from harness.planning.simulation import predict_run_hours, simulate_schedule
 from harness.planning.site import Site
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder
+from tests.support.messages import raises_naming
 from tests.support.written_runs import write_run
 
 pytest.importorskip("ray.tune")
-from harness.launch import tune
+from harness.launch import trial, tune
 
 Joining = Callable[[Plan], RunQueue]
 START_HOURS = 5 / 60  # for a job to start Ray and to plan
@@ -55,6 +58,17 @@ def join(runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> I
 @pytest.fixture
 def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
     return planned(two_cells)
+
+
+@pytest.fixture
+def one_node_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Play a job of an array with one node; return the file with which the job asks for another node."""
+    monkeypatch.setattr(tune, "list_nodes", lambda: {"node": {"CPU": 8.0, "GPU": 8.0}})
+    monkeypatch.setattr(tune, "name_hosts", ", ".join)
+    monkeypatch.setenv(REQUEUE_VARIABLE, str(tmp_path / "requeue"))
+    monkeypatch.setenv("SLURM_ARRAY_JOB_ID", "17")
+    monkeypatch.setenv("SLURM_NNODES", "1")
+    return tmp_path / "requeue"
 
 
 def take_ready(queue: RunQueue) -> list[PlannedRun]:
@@ -94,6 +108,20 @@ def test_a_job_replaces_a_job_that_has_just_died(plan: Plan, join: Joining, monk
     assert not requeued.is_left_to_peers()
     monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
     assert take_ready(requeued) + take_ready(requeued) == taken
+
+
+@pytest.mark.parametrize("is_gpu_faulty", [True, False], ids=["faulty GPU", "broken code"])
+def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
+    one_node_job: Path, place: RunContext, is_gpu_faulty: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The free node would otherwise end one job of the array after another."""
+    monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
+    monkeypatch.setattr(trial, "check_compilations", Mock(side_effect=ConfigError("compiler")))
+    monkeypatch.setattr(trial, "find_own_node", lambda: "node")
+    monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
+    with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
+        tune._check_compiled_code(["key"], place, ClusterGpus(8), lambda _: None)
+    assert one_node_job.exists() == is_gpu_faulty
 
 
 @dataclass
@@ -168,17 +196,12 @@ Simulating = Callable[..., SimulatedArray]
 
 
 @pytest.fixture
-def simulate(join: Joining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Simulating:
-    monkeypatch.setattr(tune, "list_nodes", lambda: {"node": {"CPU": 8.0, "GPU": 8.0}})
-    monkeypatch.setattr(tune, "name_hosts", ", ".join)
+def simulate(join: Joining, one_node_job: Path, monkeypatch: pytest.MonkeyPatch) -> Simulating:
     monkeypatch.setattr(peers, "find_abandoned", lambda _: set())  # no job dies, so none waits for a renewal
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 5.0)
-    monkeypatch.setenv(REQUEUE_VARIABLE, str(tmp_path / "requeue"))
-    monkeypatch.setenv("SLURM_ARRAY_JOB_ID", "17")
-    monkeypatch.setenv("SLURM_NNODES", "1")
 
     def run(starts: list[float], fails: Callable[[PlannedRun, int], bool] = lambda *_: False) -> SimulatedArray:
-        array = SimulatedArray(starts, fails, join, tmp_path)
+        array = SimulatedArray(starts, fails, join, one_node_job.parent)
         array.run()
         return array
 
