@@ -84,8 +84,9 @@ class RunQueue:
             return []
         group = [run]
         if features := run.spec.shared_features:
-            free = [other for other in self.left.values() if other is not run and other.key not in self._taken]
-            group += [other for other in free if other.spec.shared_features == features and self._claim(other)]
+            others = [other for other in self.left.values() if other is not run and other.key not in self._taken]
+            similar = [other for other in others if other.spec.shared_features == features]
+            group += [other for other in similar if self._is_free(other) and self._claim(other)]
         for member in group:
             self._busy_until.pop(member.key, None)
             self._taken.add(member.key)

@@ -22,7 +22,7 @@ from harness.launch.peers import Claims
 from harness.launch.queue import RunQueue
 from harness.launch.slurm import REQUEUE_VARIABLE
 from harness.planning.cost import MachineSpeeds
-from harness.planning.gpus import ClusterGpus, predict_resources
+from harness.planning.gpus import ClusterGpus, Resources, predict_resources
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, PlannedRun, make_plan
 from harness.planning.simulation import predict_run_hours, simulate_schedule
@@ -108,6 +108,28 @@ def test_a_job_replaces_a_job_that_has_just_died(plan: Plan, join: Joining, monk
     assert not requeued.is_left_to_peers()
     monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
     assert take_ready(requeued) + take_ready(requeued) == taken
+
+
+@pytest.mark.parametrize(("has_failed_before", "moves"), [(False, True), (True, False)])
+def test_broken_probes_that_train_together_move_a_job_only_once(
+    planned: Callable[..., Plan], runs: RunsFolder, one_node_job: Path, has_failed_before: bool, moves: bool
+) -> None:
+    table = expand_table("7", "laptop", seeds=1).with_cells(["r50x1_plain", "r50x1_aug", "r50x1_reg", "r50x1_aug_reg"])
+    for replicate in table.replicates:
+        write_run(runs, replicate.encoder)
+        if has_failed_before:
+            write_run(runs, replicate.evaluation, "failed")
+    plan = planned(table)
+    resources = {run.key: Resources(workers=1, cpus=1, gpu=1.0) for run in plan.missing}
+    setup = TrialSetup(RunContext(runs="", data="", commit=""), one_node_job.parent, {})
+    searcher = tune.PlanSearcher(RunQueue(plan, runs), resources, setup, lambda _: None)
+    group_sizes = []
+    while isinstance(config := searcher.suggest("trial"), dict):
+        group_sizes.append(1 + len(config["run"]["companions"]))
+        searcher.on_trial_result("trial", {"state": "failed", "nodes": ["node"]})
+        searcher.on_trial_complete("trial", error=True)
+    assert group_sizes[0] > 1
+    assert one_node_job.exists() == moves
 
 
 @pytest.mark.parametrize("is_gpu_faulty", [True, False], ids=["faulty GPU", "broken code"])
