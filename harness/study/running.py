@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Hashable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from harness.planning.estimate import (
 )
 from harness.planning.machines import Machine, find_local_machine
 from harness.planning.plan import (
+    ENDED_STATUSES,
     Plan,
     PlannedRun,
     name_runs,
@@ -109,10 +110,14 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         problems.append(f"{run_title(run)} has finished, but its record is not visible here yet; repeat the command")
         print_notice(problems[-1])
     records = _read_records(ready, site)
-    failures = describe_failures(ready, outcome, records, site)
+    rescued = _list_finished_elsewhere(ready, outcome, site)
+    failures = [] if rescued else describe_failures(ready, outcome, records, site)
     for line in (*failures, *describe_run_notes(ready, records)):
         print_notice(line)
     say(f"the runs took {format_duration(time.monotonic() - started)}")
+    if rescued:  # this job has skipped the runs that depend on them, and the other job may have ended
+        say(f"another command has finished runs that had failed here: {name_runs(rescued)}")
+        return execute_missing(plan_runs(plan.expansions, profile, site), selection, site, say, debug=debug)
     if not failures:
         failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
     return problems + failures
@@ -200,6 +205,17 @@ def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
         lost = f"{len(errors)} of {len(plan.missing)} records cannot be read ({errors[0]})"
         print_notice(f"{lost}; the notes of these runs are left out")
     return records
+
+
+def _list_finished_elsewhere(plan: Plan, outcome: Outcome, site: Site) -> list[PlannedRun]:
+    """Return the runs that have failed in this command, but need no more work by now."""
+    finished = []
+    for run in plan.missing:
+        if outcome.statuses.get(run.key) == "failed":
+            with suppress(OSError):  # the failure is then reported
+                if read_status(site.runs, run.key, run.spec, rivals=run.rivals) in ENDED_STATUSES:
+                    finished.append(run)
+    return finished
 
 
 def _has_failed(run: PlannedRun, site: Site) -> bool:

@@ -11,8 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness import Study
 from harness.cli import main
 from harness.config.expand import declared_cell_ids, expand_table
+from harness.planning.plan import Plan
 from harness.tracking.code_version import code_digest
 from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
@@ -90,6 +92,29 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
         if record:
             states[key] = record.state
     assert states == {replicate.encoder_key: "done", evaluation.key: "retired"}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
+def test_a_failed_run_that_another_job_has_finished_is_evaluated(
+    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The other job may have ended already, because it has left the remaining runs to this job."""
+    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+
+    def execute_plan(plan: Plan, *_: object, **__: object) -> SimpleNamespace:
+        if len(plan.missing) == 2:
+            write(replicate.encoder, "done")  # by the other job
+            statuses = {replicate.encoder_key: "failed", replicate.evaluation_key: "skipped"}
+        else:
+            write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+            statuses = {replicate.evaluation_key: "done"}
+        return SimpleNamespace(statuses=statuses, errors={})
+
+    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
+    study = Study("5b", seeds=1, cell="byol")
+    study.run()
+    assert [snapshot.status for snapshot in study.status()] == ["done", "done"]
 
 
 def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
