@@ -132,7 +132,9 @@ def check_job(
 
 def _print_job_cost(estimate: Estimate, job: Job) -> None:
     """Print the cost; the time assumes that all jobs of an array start at once."""
-    print_cost(replace(estimate, gpus=estimate.gpus and estimate.gpus * job.count))
+    if estimate.gpus:
+        estimate = replace(estimate, gpus=estimate.gpus * job.count, jobs=job.count)
+    print_cost(estimate)
 
 
 def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:

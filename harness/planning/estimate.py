@@ -52,10 +52,11 @@ class Estimate:
     gpus: int | None = None  # the number of devices in the cluster
     resources: Mapping[str, Resources] = field(default_factory=dict)  # for each missing run, by run key
     later_runs: tuple[str, ...] = ()  # notes about runs that depend on results and are not counted yet
+    jobs: int = 1  # the number of SLURM jobs among which the devices are divided
 
     @cached_property
     def schedule(self) -> Schedule:
-        return simulate_schedule(self.todo, self.gpus or 1, self.resources)
+        return simulate_schedule(self.todo, self.gpus or 1, self.resources, self.jobs)
 
     @property
     def todo(self) -> tuple[PlannedRun, ...]:

@@ -70,17 +70,18 @@ class Schedule:
 
 
 def simulate_schedule(
-    runs: Sequence[PlannedRun], gpus: int = 1, resources: Mapping[str, Resources] | None = None
+    runs: Sequence[PlannedRun], gpus: int = 1, resources: Mapping[str, Resources] | None = None, jobs: int = 1
 ) -> Schedule:
     """Simulate the runs on `gpus` devices; without `resources`, each run takes one device.
 
     A run is ready when all runs on which it depends have ended. The first ready run starts as soon as enough devices
-    are free, and no later run overtakes it. Failures, node boundaries and shared GPUs are not modelled.
+    are free in one of the `jobs`, which share the devices equally, and no later run overtakes it. Failures, node
+    boundaries and shared GPUs are not modelled.
     """
     assigned = [resources[run.key] if resources else ONE_DEVICE for run in runs]
     widest = max((one.workers for one in assigned), default=1)
-    if widest > gpus:
-        raise ConfigError(f"--gpus {gpus}: HARNESS_DEVICES requests {widest} GPUs per run", "increase --gpus")
+    if widest > gpus // jobs:
+        raise ConfigError(f"--gpus {gpus // jobs}: HARNESS_DEVICES requests {widest} GPUs per run", "increase --gpus")
 
     keys = {run.key for run in runs}
     waits_for = [keys.intersection(run.spec.needs) for run in runs]
@@ -90,22 +91,23 @@ def simulate_schedule(
             followers[key].append(place)
 
     ready = [place for place, needed in enumerate(waits_for) if not needed]  # a heap of indices in `runs`
-    running: list[tuple[float, int]] = []  # a heap of (end time, index)
+    running: list[tuple[float, int, int]] = []  # a heap of (end time, index, job)
     starts: dict[str, float] = {}
     ends: dict[str, float] = {}
     now = 0.0
-    free = gpus
+    free = [gpus // jobs] * jobs  # by job
     while ready or running:
-        while ready and assigned[ready[0]].workers <= free:
+        while ready and assigned[ready[0]].workers <= max(free):
             place = heapq.heappop(ready)
             run = runs[place]
-            free -= assigned[place].workers
+            job = free.index(max(free))
+            free[job] -= assigned[place].workers
             starts[run.key] = now
             ends[run.key] = now + predict_run_hours(run, assigned[place])
-            heapq.heappush(running, (ends[run.key], place))
+            heapq.heappush(running, (ends[run.key], place, job))
 
-        now, place = heapq.heappop(running)
-        free += assigned[place].workers
+        now, place, job = heapq.heappop(running)
+        free[job] += assigned[place].workers
         ended = runs[place].key
         for follower in followers[ended]:
             waits_for[follower].remove(ended)

@@ -157,6 +157,27 @@ def test_a_dry_run_needs_neither_slurm_nor_data(
     assert not list(Path("home").glob("jobs/*"))
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("queued")
+def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.CaptureFixture[str]) -> None:
+    """A run needs eight GPUs of one job, so a job with twelve GPUs is no faster than a job with eight."""
+    hours = []
+    for gpus in ("h100:8", "h100:12"):
+        assert main(["run", "5b", "--profile=imagenet", "--submit", "--dry-run", "--jobs=4", "--gpus", gpus]) == 0
+        (line,) = (line for line in capsys.readouterr().out.splitlines() if "x H100" in line)
+        hours.append(line.partition(":")[2])
+    assert hours[0] == hours[1]
+
+
+@pytest.mark.slow
+def test_an_array_is_refused_if_a_run_needs_more_gpus_than_one_job_has(
+    queued: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HARNESS_DEVICES", "4")
+    assert (main(["run", "5b", "--cell=byol", "--submit", "--jobs=4", "--gpus=2"]), queued.exists()) == (2, False)
+    assert mentions(capsys.readouterr().err, "HARNESS_DEVICES", 4, 2)
+
+
 REDO = ["run", "5b", "--seeds=1", "--cell=byol", "--redo-changed"]
 OTHER_CODE = "0" * 16
 
