@@ -23,7 +23,7 @@ from harness.launch.peers import LeftToPeersError
 from harness.launch.slurm import Job
 from harness.planning.estimate import Estimate
 from harness.study.job import JOBS_FOLDER, open_job, record_submission, write_job
-from harness.study.running import retire_changed_runs
+from harness.study.running import announce_changed_runs, retire_changed_runs
 from harness.study.study import RunsFailedError, Study
 from harness.tracking.cleanup import restore_runs
 
@@ -54,7 +54,10 @@ def run(
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
     if dry_run:
         study = _select_study(command_name, arguments)
-        print_plan(study, study.plan(), runs=True)
+        estimate = study.plan()
+        print_plan(study, estimate, runs=True)
+        if redo_changed:
+            announce_changed_runs(estimate.plan, study.site, print_line)
         return 0
     if frozen_config is None:
         return _run_study(_select_study(command_name, arguments), debug, redo_changed, yes)
@@ -103,8 +106,11 @@ def check_job(
     if is_dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
         estimate = study.plan(**job.gpus)
         _print_job_cost(estimate, job)
+        changed = announce_changed_runs(estimate.plan, study.site, print_line) if redo_changed else set()
+        if not (estimate.todo or estimate.later_runs or changed):
+            return None
         command = ["run", "--frozen-config", str(study.site.home / JOBS_FOLDER / "DATE-TIME")]
-        return JobCommand(command, needs_gpus=estimate.needs_gpus) if estimate.todo or estimate.later_runs else None
+        return JobCommand(command, needs_gpus=estimate.needs_gpus)
     estimate = study.check(**job.gpus)
     with ExitStack() as undo:
         if redo_changed:

@@ -318,8 +318,8 @@ def _has_packages(sha256: str) -> bool:
     return has_packages(CODE_SOURCES[sha256])
 
 
-def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
-    """Print the cost of repeating runs whose code has changed; if confirmed, retire them and return their keys."""
+def announce_changed_runs(plan: Plan, site: Site, say: Say) -> set[str]:
+    """Print the cost of repeating the runs whose code has changed, and return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
     again = [run for run in plan.runs if run.key in changed or (run.finished and changed.intersection(run.needs))]
     if not again:
@@ -327,6 +327,14 @@ def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], 
     refuse_unusable_sources([*plan.missing, *again], site)
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
     say(f"runs to repeat: {name_runs(again)} (about {hours}); their evaluations in other tables are retired too")
+    return changed
+
+
+def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> set[str]:
+    """Announce the runs whose code has changed; if confirmed, retire them and return their keys."""
+    changed = announce_changed_runs(plan, site, say)
+    if not changed:
+        return set()
     if not confirm():
         raise ConfigError("nothing was retired or repeated", "use --yes to skip the confirmation")
     retire_runs(site.runs, changed, "its code has changed since then")  # with their evaluations

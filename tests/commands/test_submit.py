@@ -244,6 +244,18 @@ def test_redoing_needs_no_job_if_no_code_has_changed(queued: Path) -> None:
     assert (main([*REDO, "--yes", "--submit"]), queued.exists()) == (0, False)
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("queued")
+@pytest.mark.parametrize("options", [[], ["--submit"]], ids=["local", "job"])
+def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    finish_runs(OTHER_CODE, "")
+    assert main([*REDO, "--dry-run", *options]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert any(mentions(line, "pretrain", "linear", "hours") for line in lines)
+    assert mentions(lines[-1], "sbatch") == bool(options)
+    assert read_states() == {"pretrain": "done", "linear": "done"}
+
+
 def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_SITE", str(Path("site.yaml").resolve()))
     monkeypatch.delenv("HARNESS_ROOT", raising=False)
