@@ -118,7 +118,7 @@ def check_job(
             undo.callback(restore_runs, study.site.runs, retired)
             estimate = study.check(**job.gpus)
         if not (estimate.todo or estimate.later_runs):
-            print_lines(study.run().lines)
+            _print_finished_study(study)
             return None
         _print_job_cost(estimate, job)
         folder = write_job(study.selection, study.site.home)
@@ -134,6 +134,15 @@ def check_job(
             on_accepted=save,
             on_refused=undo.pop_all().close,
         )
+
+
+def _print_finished_study(study: Study) -> None:
+    """Print the tables of a study without missing runs; raise ConfigError if they are incomplete nevertheless."""
+    try:
+        print_lines(study.run().lines)
+    except RunsFailedError as error:
+        print_lines(error.report.lines)
+        raise ConfigError(f"no job was submitted, because no run can complete the tables: {error}") from None
 
 
 def _print_job_cost(estimate: Estimate, job: Job) -> None:

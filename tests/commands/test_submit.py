@@ -256,6 +256,14 @@ def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest
     assert read_states() == {"pretrain": "done", "linear": "done"}
 
 
+@pytest.mark.slow
+def test_an_incomplete_table_without_runs_is_printed_instead_of_submitted(
+    queued: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert (main(["run", "table10", "--profile=imagenet", "--submit"]), queued.exists()) == (2, False)
+    assert mentions(capsys.readouterr().out, "harness prepare")
+
+
 def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_SITE", str(Path("site.yaml").resolve()))
     monkeypatch.delenv("HARNESS_ROOT", raising=False)
