@@ -140,15 +140,16 @@ def execute_plan(
 def _find_usable_nodes(site: Site, folder: Path, say: Say) -> tuple[list[Node], list[str]]:
     """Return the resources of the usable nodes and the ids of the faulty nodes; raise ConfigError if none is left."""
     nodes, faults = inspect_nodes(site.is_local, [] if site.is_local else [str(folder), str(site.data)])
-    if faults:
-        # runs must not fall back to the CPUs of a head node
-        needed = "GPU" if any(node.get("GPU") for node in list_nodes().values()) else "CPU"
-        last_fault = None if any(node.get(needed) for node in nodes.values()) else faults.popitem()[1]
-        for fault in faults.values():
-            say(f"avoiding a faulty node: {fault.problem}")
-        if last_fault:
-            request_other_node()
-            raise last_fault
+    # runs must not fall back to the CPUs of a head node
+    needed = "GPU" if any(node.get("GPU") for node in list_nodes().values()) else "CPU"
+    if faults and not any(node.get(needed) for node in nodes.values()):
+        *others, last = faults.values()
+        for fault in others:
+            say(f"a node is faulty: {fault.problem}")
+        request_other_node()
+        raise last
+    for fault in faults.values():
+        say(f"avoiding a faulty node: {fault.problem}")
     if warning := describe_small_gpus(nodes):
         say(warning)
     return list(nodes.values()), list(faults)
