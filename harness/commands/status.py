@@ -47,7 +47,7 @@ def status(json: bool, **arguments: Any) -> int:
 def _advise_resubmission(site: Site) -> None:
     """Say that SLURM has no job that could resume the runs; the jobs of an array do not wait to replace each other."""
     if (site.home / JOBS_FOLDER).exists() and not list_queued_jobs(site.home):
-        print_line("no submitted job is left in SLURM's queue; to finish the remaining runs, submit the command again")
+        print_line("no submitted job is left in SLURM's queue; if any runs remain, submit the command again")
 
 
 def _snapshot_json(snapshot: RunSnapshot) -> dict[str, Any]:
