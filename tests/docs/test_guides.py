@@ -13,12 +13,16 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
 from harness.cli import main, parse_arguments
+from harness.data.readers.flowers import write_synthetic
 from harness.study.study import Study
-from tests.support import CHECKOUT, copy_declarations
+from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
+from tests.support.datasets import shrink_dataset
 from tests.support.foreign_encoders import write_timm_folder
+from tests.support.messages import mentions
 from tests.support.tiers import soak_except
 from tests.support.yaml_files import edit_yaml
 from tools.site.catalogue import compose_catalogue
@@ -81,6 +85,24 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
             for line in block.splitlines():
                 assert is_printed(line, printed), printed
     assert printed
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray", "without_mlflow")
+def test_the_readme_puts_deepminds_checkpoint_beside_the_papers_flowers_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A tiny network in DeepMind's format and generated images take the place of the two downloads."""
+    blocks = BLOCK.findall((CHECKOUT / "README.md").read_text())
+    (block,) = (block for _, block in blocks if "flowers" in block)
+    download, prepare, run = map(split_command, block.splitlines())
+    shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", Path(download[-1]).name)
+    write_synthetic(Path("downloads"), shrink_dataset(monkeypatch, "flowers"))
+    prepare.remove("--download")
+    assert main([*prepare[1:], "--source", "downloads"]) == 0
+    assert main([*run[1:], "--debug"]) == 0
+    (details,) = Path("tables/built/imagenet").glob("*.details.csv")
+    numbers = pd.read_csv(details).set_index("cell")
+    assert list(numbers["ours"].dropna().index) == ["linear_custom.pretrain_res50x1_flowers"]
+    assert mentions((CHECKOUT / "README.md").read_text(), numbers["paper"]["linear_byol_flowers"])
 
 
 def test_all_commands_have_only_options_that_exist() -> None:
