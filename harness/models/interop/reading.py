@@ -18,7 +18,7 @@ from harness.core.text import escape_controls
 from harness.models.interop.checkpoint_layouts import WHOLE_FILE, find_encoder
 from harness.models.interop.deepmind_pickle import read_deepmind_checkpoint
 from harness.models.interop.hub import CONFIG_FILE, WEIGHTS_FILES, is_model_folder, list_model_files
-from harness.models.interop.import_options import ImportOptions, files_sha256
+from harness.models.interop.import_options import ImportOptions, files_sha256, metadata_file
 from harness.models.interop.libraries import (
     PLAIN_VIT,
     LibraryModel,
@@ -45,7 +45,7 @@ from harness.models.interop.torch_files import (
     is_safetensors_file,
     is_torch_file,
     read_checkpoint,
-    read_exported_preprocessing,
+    read_exported_facts,
     read_image_size,
     read_metadata,
     read_safetensors,
@@ -54,7 +54,7 @@ from harness.models.interop.torch_files import (
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
-from harness.specs.style import PAPER_STYLE, ViewStyle
+from harness.specs.style import ViewStyle
 
 DEEPMIND_IMAGE_SIZE = 224  # the released code of BYOL has no setting for the size of its images
 
@@ -108,11 +108,12 @@ def _read_checkpoint_encoder(
     file: Path, options: ImportOptions, reference: str
 ) -> tuple[CheckedEncoder, dict[str, str]]:
     """Return the encoder in a file of tensors, and facts about the file."""
-    content, conventions, style, source = _read_file(file)
-    facts = read_metadata(file) if source["origin"] == "safetensors" else {}
-    if {"library", "definition"} <= facts.keys():
+    content, conventions, facts, source = _read_file(file)
+    style = read_style(facts, metadata_file(file) if source["origin"] == "torch" else file)
+    size = DEEPMIND_IMAGE_SIZE if source["origin"] == "haiku" else read_image_size(facts)
+    if source["origin"] == "safetensors" and {"library", "definition"} <= facts.keys():
         model = load_exported_model(facts, content, reference)
-        model = replace(model, image_size=read_image_size(file), mean=conventions.mean, std=conventions.std)
+        model = replace(model, image_size=size, mean=conventions.mean, std=conventions.std)
         return _with_style(check_library_model(model, options, reference), style), source
     exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
     try:
@@ -125,7 +126,7 @@ def _read_checkpoint_encoder(
     notes = found.describe_choices()
     if architecture.timm_name is not None:
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
-        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size)
+        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size or size)
         model = replace(model, mean=conventions.mean or model.mean, std=conventions.std or model.std)
         if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
             model = replace(model, architecture=PLAIN_VIT)
@@ -138,7 +139,6 @@ def _read_checkpoint_encoder(
             conventions = replace(conventions, padding="wide_stem")
         elif exported_padding:  # --architecture has replaced the padding that the file states
             conventions = replace(conventions, padding="torch")
-        size = _read_pretraining_size(file, source["origin"])
         encoder = check_resnet(found.tensors, conventions, size, options, reference)
         if found.part != WHOLE_FILE and not options.mean and not is_simclr:
             notes.append(ASSUMED_NORMALISATION)
@@ -151,8 +151,8 @@ def _with_style(encoder: CheckedEncoder, style: ViewStyle) -> CheckedEncoder:
     return replace(encoder, spec=replace(encoder.spec, **asdict(style)))
 
 
-def _read_file(file: Path) -> tuple[Any, EncoderConventions, ViewStyle, dict[str, str]]:
-    """Read a checkpoint; return its content, how its encoder scales, pads and resizes images, and facts about the file.
+def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, Any], dict[str, str]]:
+    """Read a checkpoint; return its content, how its encoder scales and pads images, its metadata, and its source.
 
     The first bytes tell the format, because projects use many suffixes for one format, and `.ckpt` for several.
     """
@@ -160,22 +160,15 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, ViewStyle, dict[str
     with file.open("rb") as opened:
         start = opened.read(32)
     if is_torch_file(start):
-        conventions, style = read_exported_preprocessing(file)
-        return read_checkpoint(file), conventions, style, source | {"origin": "torch"}
+        conventions, facts = read_exported_facts(file)
+        return read_checkpoint(file), conventions, facts, source | {"origin": "torch"}
     if is_safetensors_file(start):
         tensors, conventions = read_safetensors(file)
-        return tensors, conventions, read_style(read_metadata(file), file), source | {"origin": "safetensors"}
+        return tensors, conventions, read_metadata(file), source | {"origin": "safetensors"}
     if start.startswith(pickle.PROTO):
-        return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, PAPER_STYLE, source | {"origin": "haiku"}
+        return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, {}, source | {"origin": "haiku"}
     known = "a torch.save file, a safetensors file or a DeepMind BYOL checkpoint"
     raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}; download it again or convert it")
-
-
-def _read_pretraining_size(file: Path, origin: str) -> int | None:
-    """Return the height and width of the images on which the encoder in a file was trained; None if it does not say."""
-    if origin == "haiku":
-        return DEEPMIND_IMAGE_SIZE
-    return read_image_size(file) if origin == "safetensors" else None
 
 
 def check_resnet(

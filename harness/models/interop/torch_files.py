@@ -316,20 +316,20 @@ def read_style(metadata: dict[str, str], path: Path) -> ViewStyle:
         raise ConfigError(f"{path}: its metadata: {error}") from None
 
 
-def read_exported_preprocessing(checkpoint: Path) -> tuple[EncoderConventions, ViewStyle]:
-    """Return the normalisation and the style that `harness export` has written beside a .pth file, or the defaults."""
+def read_exported_facts(checkpoint: Path) -> tuple[EncoderConventions, dict[str, Any]]:
+    """Return the normalisation and all facts that `harness export` has written beside a .pth file, or the defaults."""
     path = metadata_file(checkpoint)
     try:
         metadata = json.loads(path.read_bytes()) if path.is_file() else None
         if not (isinstance(metadata, dict) and metadata.get("inputs") == "normalised"):  # it is not from an export
-            return TORCH_CONVENTIONS, PAPER_STYLE
+            return TORCH_CONVENTIONS, {}
         conventions = from_dict(EncoderConventions, {name: metadata.get(name) for name in ("mean", "std")})
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"{path} is damaged ({error})", "export the encoder again, or delete this file") from None
-    return conventions, read_style(metadata, path)
+    return conventions, metadata
 
 
-def read_image_size(path: Path) -> int | None:
-    """Return the pretraining image size, which `harness export` writes into a valid safetensors file."""
-    size = read_metadata(path).get("image_size", "")
+def read_image_size(metadata: dict[str, Any]) -> int | None:
+    """Return the pretraining image size, if `harness export` has written it into a file's metadata."""
+    size = str(metadata.get("image_size"))
     return int(size) if re.fullmatch(r"[1-9][0-9]{0,4}", size) else None
