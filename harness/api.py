@@ -42,13 +42,13 @@ def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> E
     Nothing is saved. Pass the result to `Study`, which validates it for a profile, and plans or runs it.
     """
     importer = Importer("laptop", print_line, executes=not is_file_name(str(target)))
-    targets, changes = parse_input([target or Experiment()], options)
-    found, figures, _ = read_targets(targets, importer)
+    targets, changes = parse_input([target] if target else [], options)
+    found, figures, _ = read_targets(targets or [Experiment()], importer)
     if len(found) != 1 or figures:
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
-    return modify_experiment(found[0], importer.import_inputs(use_full_names(changes, found)))
+    return modify_experiment(found[0], importer.import_inputs(use_full_names(changes, found, {})))
 
 
 def sweep(
@@ -90,14 +90,14 @@ def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profi
     values that are normalised with the ImageNet mean and standard deviation.
 
     Args:
-        encoder: a cell such as `table5b:byol`, an experiment with one cell, a run key or its prefix, or an external
+        encoder: a cell such as `table5b:byol`, an experiment with one encoder, a run key or its prefix, or an external
             encoder such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation run selects the encoder that
             was evaluated. `table5b:byol@100` is the snapshot after 100 epochs.
         seed: the seed of the cell; by default, its first seed.
         profile: the profile that the cell was run with.
 
     """
-    reference = address_with_seed(to_plain(encoder, "encoder"), seed)
+    reference = address_with_seed(to_plain(encoder, "encoder"), seed, profile)
     return load_named_encoder(reference, profile).eval()
 
 
@@ -109,10 +109,10 @@ def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> M
     its Python file that was saved with the run. The networks use standard batch norm layers.
 
     Args:
-        run: a cell such as `table5b:byol`, an experiment with one cell, or a run key or its prefix. The key of an
+        run: a cell such as `table5b:byol`, an experiment with one encoder, or a run key or its prefix. The key of an
             evaluation run selects the pretraining run that was evaluated.
         seed: the seed of the cell; by default, its first seed.
         profile: the profile that the cell was run with.
 
     """
-    return load_named_method(address_with_seed(to_plain(run, "run"), seed), profile).eval()
+    return load_named_method(address_with_seed(to_plain(run, "run"), seed, profile), profile).eval()

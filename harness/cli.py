@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
-from harness.commands.shorthands import COMMAND_SYNONYMS, expand_shorthands, refuse_with_advice
+from harness.commands.shorthands import COMMAND_SYNONYMS, TABLE_NAME, expand_shorthands, refuse_with_advice
 from harness.core.driver_shutdown import RESUME_HINT
 from harness.core.errors import ConfigError, UserError, is_disk_full
 from harness.core.files import is_storage_failure
@@ -37,7 +37,7 @@ class Command(NamedTuple):
 
 
 RUN_ALIASES = {
-    "sweep": Command("run a grid of hyperparameters", "byol simclr --grid batch_size=32,128,512"),
+    "sweep": Command("run a grid of hyperparameters", "byol simclr batch_size=32,128,512"),
     "search": Command("search for the best hyperparameters", "byol --over lr=log:0.02:2 --trials 12"),
     "evaluate": Command("evaluate encoders with a linear probe", "timm/resnet50.tv_in1k --profile imagenet"),
 }
@@ -129,6 +129,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     subparsers = parser.add_subparsers(
         required=True, metavar="COMMAND", help="see below; `harness COMMAND --help` lists its options"
     )
+    if arguments and TABLE_NAME.fullmatch(arguments[0]):
+        return parse_arguments(["run", *arguments])
     positional = [word for word in arguments if not word.startswith("-")]
     command_name = positional[0] if positional else ""
     refuse_with_advice(command_name)
@@ -144,7 +146,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
             add_command_arguments(name, subparser)
             if "[--set " in (usage := subparser.format_usage()):
                 start = words.index(name) + 1
-                words[start:] = expand_shorthands(words[start:], usage)
+                words[start:], shorthands = expand_shorthands(words[start:], usage)
+                subparser.set_defaults(shorthands=shorthands)
     parsed, unknown = parser.parse_known_args(words)
     if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the command's options
         subparser = subparsers.choices[command_name]

@@ -6,8 +6,13 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.arguments import add_profile
+from harness.config.encoders import find_image_size
+from harness.core.errors import ConfigError
+from harness.core.files import shared_path_exists
 from harness.core.text import pluralize, print_line
 from harness.planning.site import read_site
+from harness.specs.base import Spec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.study.references import (
     ENCODER_HELP,
     address_with_seed,
@@ -18,6 +23,7 @@ from harness.study.references import (
     warn_if_outdated,
 )
 from harness.study.sharing import export_results
+from harness.tracking.records import SPEC_FILE, read_spec
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -62,11 +68,15 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     from harness.execution import exporting  # noqa: PLC0415  # imports torch
 
     site = read_site()
-    reference = address_with_seed(address, seed)
+    reference = address_with_seed(address, seed, profile)
     snapshot = find_snapshot(reference, profile)
     if names_run(reference):
         key = snapshot.key if snapshot else find_named_run(reference, profile)
-        size = None
+        if not shared_path_exists(site.runs.run_folder(key) / SPEC_FILE):
+            problem = f"{reference} was not trained with the {profile} profile (run {key})"
+            raise ConfigError(problem, "name its profile with --profile, or run it first")
+        spec: Spec = read_spec(site.runs, key)
+        size = find_image_size(spec) if isinstance(spec, ImportedEncoderSpec) else None
     else:
         imported = resolve_encoder(reference, profile)
         key = imported.key

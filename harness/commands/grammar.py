@@ -67,7 +67,7 @@ class _AddSetting(Action):
         if not (setting and text):
             raise ArgumentError(self, f"must be SETTING=VALUES, such as tau=0.9,0.99, not {argument!r}")
         if setting in known:
-            raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
+            raise ConfigError(f"{setting} is given twice", f"to sweep it, list its values once: --grid {setting}=A,B")
         try:
             values = [_spell_infinity(value) for value in DecimalLoader(f"[{text}]").get_single_data()]
         except yaml.YAMLError:
@@ -116,7 +116,7 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         "--grid",
         action=_AddSetting,
         metavar="SETTING=VALUES",
-        help="values to sweep, such as 0.9,0.99 or log:0.1:1:5; repeat the option to run all combinations",
+        help="values to sweep, such as lr=log:0.1:1:5 or just `tau=0.9,0.99`; several grids run all combinations",
     )
     add("--paired", action=_AddSetting, metavar="SETTING=VALUES", help="like --grid, but the value lists are zipped")
     add("--method", action=_AddRow, help="add a row for a method, recipe or .py file (docs/methods.md); repeatable")
@@ -175,4 +175,5 @@ def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:
 
 
 def has_target(arguments: Mapping[str, Any]) -> bool:
-    return any(arguments[name] for name in ("targets", "method", "encoder"))
+    """Return whether the arguments select something; swept values without a target select BYOL."""
+    return any(arguments[name] for name in ("targets", "method", "encoder", "grid", "paired", "over"))

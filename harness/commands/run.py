@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
@@ -156,11 +156,23 @@ def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:
     if command_name == "evaluate":
         arguments = name_evaluation_settings(arguments)
         arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
-    if not has_target(arguments):  # avoid running every table by accident
-        raise ConfigError(f"specify what to {command_name}", f"`harness {command_name} --help` has an example")
+        if not (arguments["encoder"] or arguments["method"]):
+            _refuse_no_target(command_name, arguments)
+    elif not has_target(arguments):  # avoid running every table by accident
+        if command_name != "sweep" or not (arguments["set"] or arguments["data"]):
+            _refuse_no_target(command_name, arguments)
+        arguments |= {"targets": ["byol"]}
     study = make_study(arguments, print_line)
     if command_name == "search" and not (
         arguments["over"] or any(experiment.search for experiment in study.experiments)
     ):
         raise ConfigError("a search needs at least one range", "add --over lr=log:0.05:1")
     return study
+
+
+def _refuse_no_target(command_name: str, arguments: dict[str, Any]) -> NoReturn:
+    remedy = f"`harness {command_name} --help` has an example"
+    for typed in arguments["shorthands"].values():
+        if typed.startswith("-"):  # an unknown flag takes the target as its value
+            remedy = f"`{typed}` was read as a setting and its value, because there is no such option"
+    raise ConfigError(f"specify what to {command_name}", remedy)

@@ -8,7 +8,7 @@ import re
 from collections.abc import Sequence
 from typing import NoReturn
 
-from harness.core.errors import ConfigError
+from harness.core.errors import PORTING_ADVICE, ConfigError
 
 COMMAND_SYNONYMS = {
     "train": "run",
@@ -26,6 +26,9 @@ _OPTION_SYNONYMS = {
     "--linear": "--evaluate=linear",
     "--knn": "--evaluate=knn",
 }
+# `table5b`, `5b` or `figure3a`; `harness tables` is more likely a request for a list than for every run
+TABLE_NAME = re.compile(r"(table|figure)(?!s$).+|\d+[a-z]?")
+_MULTIRUN_FLAGS = ("-m", "--multirun")  # Hydra needs one of them for a sweep
 _ASSIGNMENT = re.compile(r"\+{0,2}([A-Za-z_][\w.-]*)=(.+)")  # Hydra's overrides may start with + or ++
 # in assignments such as `seed=1`, these names refer to command-line options rather than settings
 _ASSIGNED_OPTIONS = ("seed", "seeds", "data", "method", "profile", "name", "evaluate", "devices", "num_workers")
@@ -36,6 +39,8 @@ _ADVICE = {
     "--resume": "to resume, repeat the same command; to continue from other weights, use --weights FILE",
     "--pretrained": "name the pretrained model itself, as in `harness evaluate timm/resnet50.tv_in1k`",
     "--output-dir": "set HARNESS_HOME to the directory for the results",
+    "--config-path": PORTING_ADVICE,
+    "--config-name": PORTING_ADVICE,
 }
 
 
@@ -46,8 +51,10 @@ def refuse_with_advice(word: str) -> None:
         raise ConfigError(f"there is no {noun} {word}", _ADVICE[word])
 
 
-def expand_shorthands(words: Sequence[str], usage: str) -> list[str]:
-    """Return a command's arguments with its targets first, and with `--epochs 5` and `epochs=5` as `--set=epochs=5`.
+def expand_shorthands(words: Sequence[str], usage: str) -> tuple[list[str], dict[str, str]]:
+    """Rewrite `--epochs 5` and `epochs=5` as `--set=epochs=5`, and `epochs=5,10` as `--grid=epochs=5,10`.
+
+    Return the arguments with the targets first, and how the user wrote each rewritten setting, for error messages.
 
     Args:
         words: the arguments after the name of the command.
@@ -59,12 +66,10 @@ def expand_shorthands(words: Sequence[str], usage: str) -> list[str]:
     flags = re.findall(r"(--?[\w-]+)(?:\]|\s+\|)", usage)
     targets: list[str] = []
     options = []
-    remaining = [_OPTION_SYNONYMS.get(word, word) for word in words]
+    shorthands: dict[str, str] = {}
+    remaining = [_OPTION_SYNONYMS.get(word, word) for word in words if word not in _MULTIRUN_FLAGS]
     while remaining:
-        word = remaining.pop(0)
-        if (assignment := _ASSIGNMENT.fullmatch(word)) and not os.path.exists(word):
-            name, value = assignment.groups()
-            word = f"--{name.replace('_', '-')}={value}" if name in _ASSIGNED_OPTIONS else f"--set={name}={value}"
+        word = _rewrite_assignment(remaining.pop(0), shorthands)
         if not word.startswith("-"):
             targets.append(word)
             continue
@@ -80,15 +85,55 @@ def expand_shorthands(words: Sequence[str], usage: str) -> list[str]:
         if option == "--config" and value:
             targets.append(value)
         elif _is_own(option, own_options):
-            options.append(option + equals + value)
+            options += _split_option(option, value) if _has_several(value) else [option + equals + value]
         elif value:
-            options.append(f"--set={option.lstrip('-')}={value}")
+            shorthands[option.lstrip("-")] = f"{option} {value}"
+            options.append(_write_setting(option.lstrip("-"), value))
         elif difflib.get_close_matches(option, flags, cutoff=0.8):  # argparse names the flag that was meant
             options.append(option)
         else:
             remedy = f"a setting needs a value, as in `{option} VALUE`; --help lists the options"
             raise ConfigError(f"there is no option {option}", remedy)
-    return [*targets, *options]
+    return [*targets, *options], shorthands
+
+
+def _rewrite_assignment(word: str, shorthands: dict[str, str]) -> str:
+    """Return `NAME=VALUE` as an option, and add it to `shorthands` if it is a setting. Other words are unchanged."""
+    assignment = _ASSIGNMENT.fullmatch(word)
+    if not assignment or os.path.exists(word):
+        return word
+    name, value = assignment.groups()
+    if name in _ASSIGNED_OPTIONS:
+        return f"--{name.replace('_', '-')}={value}"
+    shorthands[name] = word
+    return _write_setting(name, value)
+
+
+def _has_several(value: str) -> bool:
+    """Return whether a value has a comma outside brackets and quotes, and is not the name of a file."""
+    depth = 0
+    for character in re.sub(r"'[^']*'|\"[^\"]*\"", "", value):
+        depth += (character in "[{") - (character in "]}")
+        if character == "," and depth == 0:
+            return not os.path.exists(value)
+    return False
+
+
+def _write_setting(name: str, value: str) -> str:
+    return f"--grid={name}={value}" if _has_several(value) else f"--set={name}={value}"
+
+
+def _split_option(option: str, value: str) -> list[str]:
+    """Rewrite one of our options whose value has commas, such as `method=byol,simclr` or `seed=0,1,2`."""
+    parts = value.split(",")
+    if option in ("--method", "--evaluate"):
+        return [f"{option}={part}" for part in parts]
+    if option in ("--first-seed", "--seeds"):
+        first = int(parts[0]) if parts[0].isdecimal() else 0
+        if parts != [str(first + number) for number in range(len(parts))]:
+            raise ConfigError(f"the seeds {value} are not consecutive", "use --seeds N, and --first-seed to shift them")
+        return [f"--first-seed={first}", f"--seeds={len(parts)}"]
+    return [f"{option}={value}"]
 
 
 def _refuse_second_value(value: str, number: str) -> NoReturn:

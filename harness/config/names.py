@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from harness.config.site_settings import data_folder, experiments_folder, home_folder
 from harness.config.yaml_document import YamlDocument, read_yaml
-from harness.core.errors import ConfigError
+from harness.core.errors import PORTING_ADVICE, ConfigError
 from harness.core.files import path_exists, write_user_file
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root, display_path, output_root
@@ -142,7 +142,10 @@ def read_user_file(name: str, where: str | None = None) -> YamlDocument:
         problem = "is not a YAML file" if os.path.exists(path) else "does not exist"
         place = f"{where}: " if where else ""
         raise ConfigError(f"{place}{display_path(path)} {problem}")
-    return read_yaml(path)
+    document = read_yaml(path)
+    if document.data.keys() & {"method_kwargs", "defaults"}:
+        raise ConfigError(f"{display_path(path)} looks like a config for solo-learn or Hydra", PORTING_ADVICE)
+    return document
 
 
 def _name_base(kind: FileKind, data: dict[str, Any]) -> dict[str, Any]:

@@ -30,7 +30,7 @@ from harness.config.names import (
     short_name,
 )
 from harness.config.search import parse_search_space
-from harness.config.setting_names import NameResolver
+from harness.config.setting_names import EVALUATION_PREFIX, NameResolver, check_shorthand, takes_list
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -121,13 +121,34 @@ def parse_options(options: Mapping[str, Any]) -> dict[str, Any]:
     return dict(locate_files(changes, Path()))
 
 
-def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment]) -> dict[str, Any]:
-    """Expand the setting names in the result of `parse_options` to their full names in these targets."""
+def use_full_names(
+    changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]
+) -> dict[str, Any]:
+    """Expand the setting names in the result of `parse_options` to their full names in these targets.
+
+    `shorthands` has the user's words for each setting that was given without `--set` or `--grid`, such as `--lr 0.1`.
+    """
     origins = _name_options(changes)
     with_settings = {key: value for key, value in changes.items() if key not in ("seeds", "first_seed")}
     scope = describe_scope(target.extend(with_settings, origins) for target in targets or [Experiment()])
     varied = {setting for target in targets for setting in target.varied}
-    return NameResolver(scope, origins).resolve_experiment(changes, varied)
+    for word, typed in shorthands.items():
+        check_shorthand(word, scope, typed)
+    resolved = NameResolver(scope, origins).resolve_experiment(changes, varied)
+    for section in ("grid", "paired"):
+        for (word, values), name in zip(changes.get(section, {}).items(), resolved.get(section, ()), strict=True):
+            # in an explicit grid, `evaluate.lr=0.1,0.3` clearly gives each probe one learning rate
+            if takes_list(name, scope) and (word in shorthands or not name.startswith(EVALUATION_PREFIX)):
+                _require_lists(word, values, shorthands.get(word, f"--{section}"))
+    return resolved
+
+
+def _require_lists(word: str, values: Any, where: str) -> None:
+    """Raise ConfigError for `projector=256,64`, which could be one list or a sweep."""
+    if isinstance(values, list) and not any(isinstance(value, list) or value is None for value in values):
+        one = f"{word}=[{','.join(map(str, values))}]"
+        remedy = f"write '{one}' for one list, or '{one},[...]' to sweep several lists"
+        raise ConfigError(f"{where}: the value of {word} is a list", remedy)
 
 
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:

@@ -23,10 +23,10 @@ from harness.core.errors import ConfigError
 from harness.core.text import join_words
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.kinds import find_kinds
-from harness.specs.meanings import list_settings
+from harness.specs.meanings import has_list_type, list_settings
 from harness.specs.method_file import MethodFile, read_method
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.run_key import flatten_settings
+from harness.specs.run_key import flatten_settings, is_within
 from harness.specs.views import ViewSpec
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
@@ -99,12 +99,12 @@ class Scope:
 
     @cached_property
     def evaluation_names(self) -> list[str]:
-        kinds = [*self.kinds, *(values.get("kind") for values in self._evaluations)]
-        names: list[str] = []
-        for kind in find_kinds():
-            if kind in kinds:
-                names += _list_evaluation_names(kind)
-        return list(dict.fromkeys(names))
+        return list(dict.fromkeys(chain(*map(_list_evaluation_names, self.all_kinds))))
+
+    @cached_property
+    def all_kinds(self) -> list[str]:
+        named = [*self.kinds, *(values.get("kind") for values in self._evaluations)]
+        return [kind for kind in find_kinds() if kind in named]
 
     @cached_property
     def _evaluations(self) -> list[dict[str, Any]]:
@@ -174,6 +174,32 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
     `word` refers to a pretraining setting unless it starts with `evaluate.`. An unknown name inside a known section is
     returned unchanged, because validating that section gives a better error.
     """
+    name = _find_name(word, scope, where)
+    if name is None:
+        hint = suggest_settings(word, [*scope.pretraining_names, *scope.evaluation_names])
+        raise ConfigError(f"{where}: {word}: unknown setting", hint)
+    return name
+
+
+def check_shorthand(word: str, scope: Scope, typed: str) -> None:
+    """Raise ConfigError if `--word VALUE` or `word=VALUE` is not a setting. The user may have meant an option."""
+    name = _find_name(word, scope, typed) or word
+    known = [*list_pretraining_names(), *scope.evaluation_names]
+    if not any(is_within(setting, name) or is_within(name, setting) for setting in known):
+        hint = suggest_settings(word, [*scope.pretraining_names, *scope.evaluation_names])
+        raise ConfigError(f"{typed}: unknown option or setting", f"{hint}, and --help all options")
+
+
+def takes_list(name: str, scope: Scope) -> bool:
+    """Return whether the value of a setting, given by its full name, is a list."""
+    if name.startswith(EVALUATION_PREFIX):
+        return any(has_list_type(find_kinds()[kind], name.removeprefix(EVALUATION_PREFIX)) for kind in scope.all_kinds)
+    if name.startswith(f"{VIEWS}."):
+        return has_list_type(ViewSpec, name.rpartition(".")[2])
+    return has_list_type(PretrainSpec, name)
+
+
+def _find_name(word: str, scope: Scope, where: str) -> str | None:
     if word == "recipe_version":  # not a setting, but a cell can increase it to get new run keys
         return word
     for section in OPEN_SECTIONS:  # such as `arguments.depth` or `further.local.count`
@@ -198,8 +224,7 @@ def resolve_name(word: str, scope: Scope, where: str) -> str:
         return found[0]
     if is_evaluation or word.partition(".")[0] in _SECTIONS:
         return word
-    hint = suggest_settings(word, [*scope.pretraining_names, *scope.evaluation_names])
-    raise ConfigError(f"{where}: {word}: unknown setting", hint)
+    return None
 
 
 def _list_other_meanings(word: str, scope: Scope) -> list[str]:
@@ -353,7 +378,7 @@ def name_evaluation_settings(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return options in which short names refer to evaluation settings, as in `harness evaluate`."""
     kept = (EVALUATION_PREFIX, *(f"{section}." for section in _SECTIONS if section != "data"))
     prefixed = dict(options)
-    for key in ("set", "grid", "paired", "over"):
+    for key in ("set", "grid", "paired", "over", "shorthands"):
         if isinstance(values := options.get(key), Mapping):
             prefixed[key] = {
                 word if word.startswith(kept) else EVALUATION_PREFIX + word: value for word, value in values.items()

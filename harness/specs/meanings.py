@@ -6,7 +6,7 @@ import inspect
 import re
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 # fields that identify a run, or are determined by its table or its dataset
 _NOT_SETTINGS = frozenset(
@@ -47,6 +47,15 @@ def list_defaults(cls: type) -> dict[str, Any]:
         elif type(None) in get_args(hint):
             defaults[field.name] = None
     return defaults
+
+
+def has_list_type(cls: type, setting: str) -> bool:
+    """Return whether a dataclass has a setting of this dotted name whose value is a list."""
+    field, _, rest = setting.partition(".")
+    hint = get_type_hints(cls).get(field)
+    if is_dataclass(hint) and isinstance(hint, type):
+        return has_list_type(hint, rest)
+    return any(get_origin(option) is tuple for option in (hint, *get_args(hint)))
 
 
 def _read_attributes(cls: type) -> dict[str, str]:

@@ -76,12 +76,14 @@ ALL_SNAPSHOTS = "all"
 _SNAPSHOT = re.compile(rf"(.+)@([0-9]{{1,7}}|{ALL_SNAPSHOTS})")  # 8 digits would be the version of an import
 
 
-def address_with_seed(address: str, seed: int | None) -> str:
-    """Add a seed to the address of a cell."""
+def address_with_seed(address: str, seed: int | None, profile: str) -> str:
+    """Add a seed to the address of a cell, or of an experiment with one encoder."""
     if seed is None:
         return address
     if snapshot := _SNAPSHOT.fullmatch(address):
-        return f"{address_with_seed(snapshot[1], seed)}@{snapshot[2]}"
+        return f"{address_with_seed(snapshot[1], seed, profile)}@{snapshot[2]}"
+    if names_run(address):
+        address = name_cell(address, profile)
     if ":" not in address:
         raise ConfigError(f"seed {seed}: {address} is not a cell, such as table5b:byol; leave out the seed")
     if address.count(":") > 1:
@@ -265,7 +267,7 @@ def _has_form_of_run(reference: str) -> bool:
 
 
 def find_named_run(reference: str, profile: str) -> str:
-    """Return the run key for a cell, a sweep with one cell, or a key prefix."""
+    """Return the run key for a cell, an experiment with one encoder, or a key prefix."""
     return resolve_run_key(name_cell(reference, profile), profile, read_site().runs)
 
 
@@ -281,13 +283,18 @@ def locate_weights(key: str, runs: RunsFolder) -> tuple[str, int]:
 
 
 def name_cell(sweep: str, profile: str) -> str:
-    """Return the address of a sweep's only cell, and any other address unchanged."""
+    """Return the address of the only encoder that an experiment trains, and any other address unchanged."""
     if sweep not in saved_names():
         return sweep
-    first, *others = (cell for cell in expand_table(sweep, profile).cells if not is_before_training(cell))
+    replicates = [one for one in expand_table(sweep, profile).replicates if not is_before_training(one.cell)]
+    trained = [one for one in replicates if one.pretraining]
+    cells_by_encoder: dict[str, str] = {}
+    for replicate in trained or replicates:  # cells that differ only in the evaluation share their encoder
+        cells_by_encoder.setdefault(replicate.encoder_key, replicate.cell)
+    first, *others = dict.fromkeys(cells_by_encoder.values())
     if others:
         raise ConfigError(
-            f"the sweep {sweep} has {1 + len(others)} cells",
+            f"the sweep {sweep} has {1 + len(others)} encoders",
             f"name {sweep}:{BEST_CELL}, or a cell such as {sweep}:{first}",
         )
     return f"{sweep}:{first}"
@@ -507,7 +514,7 @@ def load_named_encoder(reference: str, profile: str) -> Encoder:
 
 
 def load_named_method(reference: str, profile: str) -> Method:
-    """Load the trained method of a pretraining run, given a cell, a sweep with one cell, or a run key."""
+    """Load the trained method of a pretraining run, given a cell, an experiment with one encoder, or a run key."""
     from harness.execution.encoders import load_plain_method  # noqa: PLC0415  # imports torch
 
     if not names_run(reference):

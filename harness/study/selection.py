@@ -159,6 +159,8 @@ def select_experiments(
     targets: Sequence[Target], options: Mapping[str, Any], importer: Importer, source: Source | None = None
 ) -> Selection:
     """Apply options to targets. Skip incompatible targets with a warning, or raise ConfigError if none is left."""
+    options = dict(options)
+    shorthands = options.pop("shorthands", {})  # only the command line has them
     targets, changes = parse_input(targets, options, source)
     named, figure_names, everything = read_targets(targets, importer, source)
     is_modified = _changes_runs(changes)
@@ -169,7 +171,7 @@ def select_experiments(
     if "name" in changes and len(bases) > 1:
         raise ConfigError(f"--name: needs a single experiment, but the targets select {len(bases)}", "leave it out")
 
-    changes = use_full_names(changes, bases)
+    changes = use_full_names(changes, bases, shorthands)
     fitting = _list_fitting_targets(bases, changes, refusals)
     if everything:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
@@ -206,7 +208,13 @@ def select_experiments(
 def parse_input(
     targets: Sequence[Target], options: Mapping[str, Any], source: Source | None = None
 ) -> tuple[list[Target], dict[str, Any]]:
-    """Return the targets and the parsed options; a method among the targets means the same as `--method`."""
+    """Return the targets and the parsed options; a method among the targets means the same as `--method`.
+
+    A sweep or search without a target is one of BYOL.
+    """
+    is_varied = any(options.get(key) for key in ("grid", "paired", "over"))
+    if is_varied and not (targets or options.get("method") or options.get("encoder")):
+        targets = ["byol"]
     saved = _list_saved(source)
     methods = [one for one in targets if one not in saved and _names_method(one)]
     others = [one for one in targets if one not in methods]

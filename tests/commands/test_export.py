@@ -8,6 +8,8 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.saving import save_experiment
+from harness.study.study import Study
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.messages import mentions
@@ -24,6 +26,22 @@ def test_the_encoder_of_the_given_seed_is_exported(
     assert missing in capsys.readouterr().err
     assert main(["export", "table5b:byol:0", "--seed", "1"]) == 2
     assert mentions(capsys.readouterr().err, "table5b:byol:0", 1)
+
+
+def test_an_experiment_names_its_only_trained_encoder(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(checkout.elsewhere)
+    for name, grid in (("one", {"evaluate.epochs": [1, 2]}), ("two", {"tau": [0.5, 0.9]})):
+        study = Study("byol", evaluate=["linear", "knn"], grid=grid, name=name)
+        save_experiment(study.experiments[0], study.selection.expansions[0])
+    assert main(["export", "one", "--seed", "0"]) == 0
+    trained = expand_table("5b", "laptop", cell="byol").replicates[0].encoder_key
+    assert [path.name for path in checkout.elsewhere.iterdir()] == [f"resnet_tiny-{trained}.safetensors"]
+    assert main(["export", "one", "--profile", "cifar10"]) == 2
+    assert mentions(capsys.readouterr().err, "cifar10", "--profile")
+    assert main(["export", "two"]) == 2
+    assert mentions(capsys.readouterr().err, "two:best", 2)
 
 
 def test_an_unwritable_results_file_gives_one_sentence(

@@ -78,6 +78,13 @@ def find_pretraining(command: str) -> PretrainSpec:
         ("dino --count 2", "dino --set data.views.further.local.count=2"),
         ("method=simclr seed=4 evaluate=knn ++batch-size=32", "simclr --first-seed 4 --knn --set batch_size=32"),
         ("raft --cross-model -10", f"{BYOL} --set objective.name=align --set objective.cross_model=-10"),
+        ("byol lr=0.1,0.3 --epochs 2,3", f"{BYOL} --grid optimizer.base_lr=0.1,0.3 --grid schedule.epochs=2,3"),
+        ("-m method=byol,simclr evaluate=linear,knn seed=4,5", "byol simclr --linear --knn --first-seed 4 --seeds 2"),
+        ("tau=0.9,0.99", f"{BYOL} --grid objective.tau_base=0.9,0.99"),
+        ("--over lr=log:0.1:1 --trials 2", f"{BYOL} --over optimizer.base_lr=log:0.1:1 --trials 2"),
+        ("byol projector=[64,8]", f"{BYOL} --set model.projector=64,8"),
+        ("byol projector=[64,8],[64,16]", f"{BYOL} --grid model.projector=[64,8],[64,16]"),
+        ("byol evaluate.lr=[0.1],[0.3]", f"{BYOL} --grid evaluate.learning_rates=0.1,0.3"),
         ("moco temperature=0.1", "--method moco --set objective.settings.temperature=0.1"),
         (
             "byol --grid hue=0,0.2",
@@ -133,6 +140,7 @@ def test_an_augmentation_setting_of_a_cell_changes_the_views_of_its_grid() -> No
         ("extends: byol\nevaluate.epochs: 3", ["mine.yaml:2", "recipe: mine.yaml"]),
         ("extends: byol\ngrid: {lr: [1, 2]}", ["mine.yaml:2", "recipe: mine.yaml"]),
         ("extends: byol\nmethod: moco", ["mine.yaml:2", "harness run moco mine.yaml"]),
+        ("method: byol\nmethod_kwargs: {proj_output_dim: 256}", ["mine.yaml", "docs/coming-from.md"]),
         ("extends: dino", ["harness run dino mine.yaml"]),
     ],
 )
@@ -191,12 +199,18 @@ def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None
         ("byol color_jitter_prob=0 hue=0.3", ["data.views.hue"]),
         ("byol --profle imagenet", ["--profile"]),
         ("byol --resume last.ckpt", ["--weights"]),
-        ("byol --augmentations crop,flip", ["crop_and_flip_only"]),
+        ("byol --set augmentations=crop,flip", ["crop_and_flip_only"]),
         ("byol --grid warmup_epochs=1 3", ["table3"]),
         ("byol --seeds 1 2 3", ["table2"]),
         ("byol warmup_epochs=1 3", ["table3"]),
         ("byol --epochs", ["--epochs VALUE"]),
-        ("byol lr=0.1,0.2", ["--grid optimizer.base_lr=0.1,0.2"]),
+        ("byol --set lr=0.1,0.2", ["--grid optimizer.base_lr=0.1,0.2"]),
+        ("byol projector=256,64", ["projector=[256,64]", "projector=[256,64],[...]"]),
+        ("byol --grid mean=0.5,0.5,0.5", ["mean=[0.5,0.5,0.5]"]),
+        ("dino --local.crop_scale 0.1,0.3", ["local.crop_scale=[0.1,0.3]"]),
+        ("byol evaluate.lr=0.1,0.3", ["evaluate.lr=[0.1,0.3]"]),
+        ("byol seed=1,5", ["--first-seed"]),
+        ("--config-name byol.yaml", ["docs/coming-from.md"]),
         ("dino --temperature 0.2", ["teacher_temperature"]),
         ("byl", ["byol"]),
     ],
@@ -204,6 +218,27 @@ def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None
 def test_an_ambiguous_or_unknown_name_is_rejected_with_suggestions(command: str, names: list[str]) -> None:
     with raises_naming(ConfigError, *names):
         select(command)
+
+
+@pytest.mark.parametrize(
+    "command", ["plan byol --workers 3", "plan byol --optimizer.foo 3", "evaluate a.pt --workers 3", "run --quiet byol"]
+)
+def test_an_unknown_option_is_not_blamed_on_set(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(command.split()) == 2
+    error = capsys.readouterr().err
+    assert mentions(error, command.split()[-2])
+    assert "--set" not in error
+
+
+@pytest.mark.parametrize(
+    ("short", "full"),
+    [("table5b --seeds 1", "run table5b --seeds 1"), ("5b", "run 5b"), ("sweep epochs=3", "sweep byol epochs=3")],
+)
+def test_a_command_or_method_can_be_left_out(short: str, full: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([*short.split(), "--dry-run"]) == 0
+    planned = capsys.readouterr().out
+    assert main([*full.split(), "--dry-run"]) == 0
+    assert planned == capsys.readouterr().out
 
 
 def test_a_mistake_after_a_short_name_is_located_in_its_line() -> None:

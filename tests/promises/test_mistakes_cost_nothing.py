@@ -59,7 +59,7 @@ def refuse(project: Path, capsys: pytest.CaptureFixture[str]) -> Callable[[str],
         ("byol_r50_300ep --seeds 1 --seeds 3", ["--seeds"]),
         ("byol_r50_300ep --label untrained=A --label untrained=B", ["--label", "untrained"]),
         ("byol_r50_300ep --evaluate none --evaluate knn_imagenet", ["--evaluate"]),
-        (GRID, ["sweep"]),
+        ("--seeds 1", ["sweep"]),
         ("none.yaml", ["none.yaml"]),
     ],
 )

@@ -31,6 +31,7 @@ from harness.reporting.replacements import notable_replacements
 from harness.specs.base import ENCODER_FILE as ENCODER_WEIGHTS
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.metrics import ONLINE_TOP1
+from harness.specs.run_key import run_key
 from harness.specs.style import PAPER_STYLE, ViewStyle
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
@@ -233,6 +234,7 @@ def test_a_pth_file_is_imported_with_the_preprocessing_in_the_json_file_beside_i
 
     options = ["--architecture", "test_vit"] if form == "timm" else []
     assert main(["import", "tv.pth", "--as", "back", *options]) == 0
+    assert read_description("back").image_size == 160
     imported = read_description("back").spec
     assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
 
@@ -248,6 +250,9 @@ def test_importing_a_run_keeps_its_preprocessing(encoder: str, write: Callable[.
     assert main(["import", key, "--as", "copy"]) == 0
     imported = read_description("copy").spec
     assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
+    assert main(["export", run_key(imported), "--out", "copy.safetensors"]) == 0
+    with safe_open("copy.safetensors", "pt") as file:
+        assert file.metadata()["image_size"] == "32"
 
 
 def test_a_pth_file_is_imported_again_when_its_json_file_arrives() -> None:
