@@ -17,7 +17,7 @@ from typing import Any
 
 from harness.config.experiment import DEFAULT_RECIPE, NO_EVALUATION, CellEntry, Experiment, find_recipe, is_method_file
 from harness.config.layers import Layer, Stated
-from harness.config.names import is_file_name, short_name
+from harness.config.names import USUAL_EVALUATIONS, is_file_name, short_name
 from harness.config.search import NUMBER_PATTERN, SearchRange
 from harness.config.setting_files import read_method_settings
 from harness.config.setting_names import EVALUATION_PREFIX
@@ -302,12 +302,14 @@ def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combinati
 
 
 def repeat_evaluations(experiment: Experiment, cells: Sequence[DeclaredCell]) -> list[DeclaredCell]:
-    """Copy the cells that use the first evaluation for each additional evaluation, as in `byol.knn_imagenet`."""
+    """Copy the cells that use the first evaluation for each additional evaluation, as in `byol.knn`."""
     first, *further = experiment.evaluations
+    stems = list(map(short_name, further))
+    kinds = {file: kind for kind, file in USUAL_EVALUATIONS.items() if kind not in stems}
     repeated = []
     for evaluation, cell in itertools.product(further, cells):
         if cell.evaluation_name == first:
-            name = f"{cell.name}.{short_name(evaluation)}"
+            name = f"{cell.name}.{kinds.get(evaluation, short_name(evaluation))}"
             repeated.append(replace(cell, name=name, evaluation_name=evaluation, repeats=cell.name))
     return repeated
 

@@ -54,6 +54,15 @@ SYNONYMS = {
     ("img_size", "input_size", "crop_size"): ("image_size",),
     ("k", "neighbors"): ("neighbours",),
 }
+# the short names that are not simply the last part of the full name
+_SHORT_NAMES = {
+    "optimizer.base_lr": "lr",
+    "optimizer.name": "optimizer",
+    "objective.tau_base": "tau",
+    "objective.name": "objective",
+    "model.encoder": "backbone",
+    VIEWS: "augmentations",
+}
 _SECTIONS = ("data", "model", "objective", "optimizer", "schedule")
 _FOREIGN_SECTIONS = (f"{METHOD_SETTINGS_KEY}.", "model.arguments.")  # a custom method or timm names these settings
 OPEN_SECTIONS = (*_FOREIGN_SECTIONS, f"{FURTHER_VIEWS}.")  # these settings differ between recipes
@@ -166,6 +175,16 @@ def split_views(values: Mapping[str, T]) -> dict[str, T]:
         for name in OF_BOTH_VIEWS.get(key, (key,)):
             split[name] = values.get(name, value)
     return split
+
+
+def shorten_name(setting: str) -> str:
+    """Return the usual short name of a setting, such as `lr`, `epochs`, `second.blur_prob` or `evaluate.epochs`."""
+    last = setting.rpartition(".")[2]
+    if setting.startswith(EVALUATION_PREFIX):
+        return EVALUATION_PREFIX + last
+    if setting.startswith(f"{VIEWS}."):
+        return setting.removeprefix(f"{VIEWS}.")
+    return _SHORT_NAMES.get(setting, last)
 
 
 def resolve_name(word: str, scope: Scope, where: str) -> str:

@@ -10,15 +10,13 @@ from typing import TYPE_CHECKING, Any
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
-from harness.reporting.frame import PRETRAIN_METRIC_PREFIX
+from harness.reporting.frame import DIFFERENCE_COLUMNS, PRETRAIN_METRIC_PREFIX
 from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import is_test_metric
 
 if TYPE_CHECKING:
     import pandas as pd
-
-FRAME_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
 
 
 def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
@@ -101,12 +99,12 @@ def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFram
             for difference in compare_with_baseline(expansion, scores):
                 differences[expansion.name, difference.number.cell, difference.number.metric] = difference
 
-    columns: dict[str, Any] = {name: [] for name in FRAME_COLUMNS}
+    columns: dict[str, Any] = {name: [] for name in DIFFERENCE_COLUMNS}
     for experiment, cell, metric, seed in frame[["experiment", "cell", "metric", "seed"]].itertuples(index=False):
-        values: list[object] = [None] * len(FRAME_COLUMNS)
+        values: list[object] = [None] * len(DIFFERENCE_COLUMNS)
         if found := differences.get((experiment, cell, metric)):
             low, high = found.interval or (None, None)
             values = [found.baseline.cell, found.by_seed.get(seed), found.ours, low, high]
-        for name, value in zip(FRAME_COLUMNS, values, strict=True):
+        for name, value in zip(DIFFERENCE_COLUMNS, values, strict=True):
             columns[name].append(value)
-    return frame.assign(**columns).astype(dict.fromkeys(FRAME_COLUMNS[1:], float))
+    return frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS[1:], float))

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.names import is_file_name, short_name
+from harness.config.setting_names import shorten_name
 from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
@@ -28,6 +30,7 @@ PRETRAIN_METRIC_PREFIX = "pretrain."  # metrics logged during pretraining, such 
 # caveats on a number; tables have symbols for the first two, and the notes explain all of them
 MARK_COLUMNS = ("collapsed", "diverged", "not_finite", "trivial", "grid_edge")
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
+DIFFERENCE_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
 CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
 NO_METRIC = ""  # placeholder for marks that apply to a whole run
 
@@ -139,20 +142,46 @@ def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
     return pd.DataFrame(rows, columns=CURVE_COLUMNS).astype({"epoch": float, "value": float})
 
 
-def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results) -> pd.DataFrame:
-    """Concatenate the experiments' results, with a column per setting. Lists become tuples, which pandas can group."""
+def tabulate_with_settings(expansions: Sequence[ExpandedTable], results: Results) -> pd.DataFrame:
+    """Concatenate the experiments' results, with the swept settings in front and all settings at the end."""
     import pandas as pd  # noqa: PLC0415  # slow to import
 
+    swept = _name_swept_columns(expansions)
     frames = []
     for expansion in expansions:
-        settings = defaultdict[str, dict[str, Any]](dict)
-        for cell, used in expansion.cell_settings.items():
-            for name, value in used.items():
-                if name not in ("seed", "run"):  # they differ between the seeds of a cell
-                    settings[cell][name] = tuple(value) if isinstance(value, list) else value
+        settings = {cell: _list_settings(expansion, cell, swept) for cell in expansion.cell_settings}
         frame = tabulate_results(expansion, results)
+        if expansion.has_chosen_data:
+            frame["metric"] = frame["metric"].map(drop_imagenet)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
-    return pd.concat(frames, ignore_index=True)
+    frame = pd.concat(frames, ignore_index=True)
+    first = ["cell", "seed", *swept.values(), "metric", "value"]
+    return frame.reindex(columns=list(dict.fromkeys([*first, *frame.columns])))
+
+
+def drop_imagenet(metric: str) -> str:
+    """Return the name that a metric has on data that the user chose: `knn.top1` for `knn_imagenet.top1`."""
+    return metric.replace("_imagenet.", ".", 1)
+
+
+def _name_swept_columns(expansions: Sequence[ExpandedTable]) -> dict[str, str]:
+    """Return the column of each swept setting: its short name or, if that would be ambiguous, its full name."""
+    short = {setting: shorten_name(setting) for one in expansions for setting in one.experiment.varied}
+    uses = Counter([*short.values(), *COLUMNS, *DIFFERENCE_COLUMNS])
+    return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
+
+
+def _list_settings(expansion: ExpandedTable, cell: str, swept: Mapping[str, str]) -> dict[str, Any]:
+    """Return a cell's settings by their columns. Lists become tuples, which pandas can group."""
+    used = expansion.cell_settings[cell]
+    declared = expansion.declared[cell]
+    settings = {name: value for name, value in used.items() if name not in ("seed", "run")}  # they differ by seed
+    for setting, column in swept.items():
+        # prefer the swept value, because specs omit the names of views files, defaults and τ = 0
+        value = declared.combination.get(setting, used.get(setting))
+        if setting not in declared.unapplied:
+            settings[column] = short_name(value) if is_file_name(value) else value
+    return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
 
 
 def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:

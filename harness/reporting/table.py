@@ -73,6 +73,7 @@ class Table:
         untrained_probes: the cells that probe an untrained encoder.
         scale_note: how data, epochs or other settings differ from the paper's; empty if they do not.
         datasets: the paper's dataset and ours, for each cell of a paper's table that is evaluated on other data.
+        has_chosen_data: whether the user has chosen the dataset.
         used_values: the settings that our runs used instead of those in the row's labels, by cell and column.
         varied_settings: the settings in which the runs of the cells differ, with their values by cell.
         replaced: for each cell, the settings that the profile changed and that the notes must mention.
@@ -101,6 +102,7 @@ class Table:
     untrained_probes: frozenset[str] = frozenset()
     scale_note: str = ""
     datasets: Mapping[str, ReplacedSetting] = field(default_factory=dict)
+    has_chosen_data: bool = False
     used_values: Mapping[tuple[str, str], Any] = field(default_factory=dict)
     varied_settings: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     replaced: Mapping[str, tuple[ReplacedSetting, ...]] = field(default_factory=dict)
@@ -334,7 +336,8 @@ def build_table(
             if (UNTRAINED_CELL, metric) in measured and not metric.startswith(PRETRAIN_METRIC_PREFIX):
                 untrained[metric] = measured[UNTRAINED_CELL, metric]
 
-    table = _add_settings(Table(layout, expansion.profile, numbers, untrained), expansion)
+    table = Table(layout, expansion.profile, numbers, untrained, has_chosen_data=expansion.has_chosen_data)
+    table = _add_settings(table, expansion)
     table = _add_runs(table, expansion, results)
     if expansion.experiment.display.baseline:
         table = _add_differences(table, expansion)

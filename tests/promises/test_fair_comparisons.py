@@ -51,8 +51,8 @@ def test_wrong_test_labels_change_only_the_test_result() -> None:
         run_here("byol_r50_300ep", *RATES, *short, "--data", f"./{name}", "--name", name)
     right, wrong = (read_table(name).set_index(["metric", "cell"])["ours"] for name in ("right", "wrong"))
     assert right.index.equals(wrong.index), "the rows must have the same order, and the same one must have won"
-    assert right[VALID_TOP1].equals(wrong[VALID_TOP1])
-    assert (wrong[TOP1] < right[TOP1]).all()
+    assert right["linear.valid.top1"].equals(wrong["linear.valid.top1"])
+    assert (wrong["linear.top1"] < right["linear.top1"]).all()
 
 
 @pytest.mark.slow

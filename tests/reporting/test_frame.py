@@ -1,4 +1,4 @@
-"""Check how results are collected if several fine-tuning runs are compared and only the best one is tested."""
+"""Check the columns and metric names of `harness.results`, and how it collects the candidates of a fine-tuning."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ from pathlib import Path
 
 import pytest
 
+import harness
 from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
+from harness.reporting.csv_files import render_details
 from harness.reporting.frame import tabulate_seed
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.page_runs import collect_provenance
+from harness.study.report import build_tables
 from tests.support.memory_store import MemoryStore, make_record
 
 EIGHT = expand_table("8", "laptop", cell="byol")
@@ -62,3 +66,32 @@ def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     assert tuple(choice["candidates"]) == replicate().keys[1:3]
     kinds = [said["runs"][key]["kind"] for key in replicate().keys]
     assert kinds == ["pretrain", "finetune", "finetune", "choice"]
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_swept_settings_come_first_under_their_short_names() -> None:
+    frame = harness.results("byol", "simclr", grid={"objective.tau_base": [0, 0.9], "projector": [[8, 4]]})
+    assert list(frame.columns[:6]) == ["cell", "seed", "tau", "projector", "metric", "value"]
+    cells = frame.groupby(["tau", "projector"])["cell"].nunique()
+    assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_a_swept_setting_of_a_method_never_replaces_another_column() -> None:
+    Path("mine.py").write_text(
+        "from harness.methods import method\n@method(predictor=False, target='online')\n"
+        "def mine(first, second, var_weight: float = 1.0, value: float = 1.0): return var_weight * value\n"
+    )
+    frame = harness.results("mine.py", grid={"var_weight": [1, 25], "value": [3]})
+    assert set(frame.groupby(["var_weight", "objective.settings.value"])["cell"].first().index) == {(1, 3), (25, 3)}
+    assert frame["value"].isna().all()
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_results_on_chosen_data_are_not_named_after_imagenet() -> None:
+    study = harness.Study("byol", data="cifar10", evaluate=["linear", "knn"])
+    frame = study.results()
+    assert set(frame["metric"]) == {"linear.top1", "linear.valid.top1", "knn.top1", "knn.valid.top1"}
+    assert set(frame["cell"]) == {"byol", "byol.knn", "untrained", "untrained.knn"}
+    (table,) = build_tables(study.selection, MemoryStore(), PreparedDatasets()).values()
+    assert "knn.top1" in render_details(table)

@@ -124,7 +124,7 @@ def test_several_evaluations_share_pretraining_runs_and_the_first_selects_the_wi
 ) -> None:
     declare([*SWEEP, *TAU, *BOTH, "--set", "evaluate.epochs=3"])
     assert Counter(run.kind for run in Study("mine").plan().todo) == {"pretrain": 2, "linear": 3, "knn": 3}
-    knn = {"tau_base0.9.knn_imagenet": 90.0, "tau_base0.99.knn_imagenet": 80.0}
+    knn = {"tau_base0.9.knn": 90.0, "tau_base0.99.knn": 80.0}
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, **knn})
     assert report_rows()[1][1:3] == [["0.9", "60.0", "", "90.0", ""], ["0.99", "70.0", "71.0", "80.0", "81.0"]]
     declare(["sweep", "mine", "--test", "all"])
