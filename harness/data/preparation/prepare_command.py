@@ -156,7 +156,7 @@ def _list_datasets(directory: Path, say: Say) -> int:
     for name in list_public_datasets():
         reader = find_reader(name)
         versions = [one for one in prepared if is_public(one) and original_name(one) == name]
-        say(_summarise_dataset(name, reader.TITLE, versions))
+        say(_summarise_dataset(name, reader.TITLE, versions, directory))
         or_copy = "; or a copy as train*.parquet and test*.parquet" if accepts_copy(name) else ""
         say(f"    holds: {reader.LAYOUT}{or_copy}")
         say(f"    from:  {reader.WHERE}")
@@ -164,14 +164,17 @@ def _list_datasets(directory: Path, say: Say) -> int:
             say(f"    or:    harness prepare {name} --download")
     for name in prepared:
         if not is_public(name):
-            say(_summarise_dataset(name, "your own images", [name]))
+            say(_summarise_dataset(name, "your own images", [name], directory))
     return 0
 
 
-def _summarise_dataset(name: str, title: str, versions: list[str]) -> str:
+def _summarise_dataset(name: str, title: str, versions: list[str], directory: Path) -> str:
     facts = dataset_facts(name)
     count = f"{facts.images('train+valid+test')} images"
     if facts.classes:
         count += f", {facts.classes} classes"
-    state = f"prepared: {', '.join(versions)}" if versions else "not prepared"
+    usable = [one for one in versions if _is_prepared(one, directory)]
+    state = f"prepared: {', '.join(usable)}" if usable else "not prepared"
+    if refused := [one for one in versions if one not in usable]:
+        state += f"; outdated or damaged, so prepare again: {', '.join(refused)}"
     return f"{name}: {title}, {count}; {state}"

@@ -75,6 +75,22 @@ def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytes
     assert all(mentions(told, name, find_reader(name).WHERE) for name in list_public_datasets())
 
 
+@pytest.mark.slow
+def test_a_dataset_in_an_old_format_is_not_listed_as_prepared(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    def list_digits() -> str:
+        capsys.readouterr()
+        assert main(["prepare"]) == 0
+        return next(line for line in capsys.readouterr().out.splitlines() if line.startswith("digits:"))
+
+    absent = list_digits()
+    assert main(["prepare", "digits"]) == 0
+    manifest = here.data / "digits/manifest.json"
+    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"format": 2}))
+    outdated = list_digits()
+    assert outdated.startswith(absent)
+    assert mentions(outdated.removeprefix(absent), "digits")
+
+
 @pytest.mark.parametrize(
     ("command", "names"),
     [
