@@ -10,7 +10,7 @@ from harness.config.site_settings import SiteSetting, data_folder, experiments_f
 from harness.core.errors import ConfigError
 from harness.core.files import link_once, make_folder, temporary_path
 from harness.execution.context import requested_compilation
-from harness.tracking.records import SMOKE_TEST_FOLDER, RunsFolder
+from harness.tracking.records import SMOKE_TEST_FOLDER, TUNE_FOLDER, RunsFolder
 
 MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 
@@ -107,6 +107,12 @@ def check_home_writable(home: Path) -> None:
 def check_tables_writable(folder: Path) -> None:
     """Raise ConfigError if tables cannot be written to this folder."""
     _check_folder_writable(folder, str(folder), "make it writable, because tables are written there")
+
+
+def check_ray_writable(site: Site) -> None:
+    """Raise ConfigError if Ray cannot write to the results directory, as when another user has created its folders."""
+    for folder in (site.ray_folder, site.home / TUNE_FOLDER):
+        _check_folder_writable(folder, str(folder), "make it writable, because Ray's files are written there")
 
 
 def _check_folder_writable(folder: Path, shown_as: str, remedy: str) -> None:

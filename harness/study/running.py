@@ -38,7 +38,7 @@ from harness.planning.plan import (
     run_title,
     total_device_hours,
 )
-from harness.planning.site import Site
+from harness.planning.site import Site, check_ray_writable
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
@@ -130,6 +130,7 @@ def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None
 
 
 def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:
+    check_ray_writable(site)
     say(f"starting the workers, which can take a minute; results in {display_path(site.home)}")
     from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 

@@ -45,6 +45,18 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
+@pytest.mark.parametrize("name", ["tune", "ray"])
+def test_a_folder_to_which_ray_cannot_write_is_refused_before_ray_starts(
+    name: str, tmp_path: Path, sweeping: Callable[[Callable[[], None]], None], capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / name).touch()  # unlike missing permissions, this also stops root
+    sweeping(lambda: pytest.fail("a run was started"))
+    assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 2
+    assert mentions(capsys.readouterr().err, tmp_path / name)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
 def test_selected_cells_do_not_limit_the_report(
     write: Callable[..., Record],
     tmp_path: Path,
