@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 import secrets
 import time
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -31,8 +30,12 @@ MAX_NAME_CHARACTERS = 100  # a name is part of a folder's name
 
 def name_experiment(plan: Plan) -> str:
     """Return a name that is new, even if several jobs start the same command in the same second."""
-    tables = plan.expansions[0].name if len(plan.expansions) == 1 else "tables"
-    return f"{_to_name(f'{tables}_{plan.profile}')}_{time.strftime('%Y-%m-%d_%H-%M-%S')}_{secrets.token_hex(3)}"
+    missing = {run.key for run in plan.missing}
+    # the plan that repeats a search's best trials also contains the finished search
+    names = [table.name for table in plan.expansions if not missing.isdisjoint(table.runs())]
+    subject = names[0] if len(names) == 1 else "tables"
+    prefix = _to_name(f"{subject}_{plan.profile}")
+    return f"{prefix}_{time.strftime('%Y-%m-%d_%H-%M-%S')}_{secrets.token_hex(3)}"
 
 
 def _to_name(text: str) -> str:
@@ -112,23 +115,31 @@ class _TensorBoardLogger(TBXLoggerCallback):
     def log_trial_end(self, trial: Any, failed: bool = False) -> None:
         """List only trials with a validation score under HParams, which takes its columns from an arbitrary trial."""
         scores = [name for name in trial.last_result if ".valid." in name and not name.startswith(BASELINE_PREFIX)]
-        settings = {name: value for name, value in trial.config.items() if name != "run"}
+        settings = {name: _to_hparam(value) for name, value in trial.config.items() if name != "run"}
         trial.evaluated_params = settings if scores else {}
         super().log_trial_end(trial, failed)
 
 
+def _to_hparam(value: object) -> float | str:
+    """Return a setting as a number or a text, because TensorBoard would show a list or None as an empty cell."""
+    return value if isinstance(value, int | float) else str(value)
+
+
 class _JsonLogger(JsonLoggerCallback):
-    """Repeats the latest metrics in a trial's last result, which is the one that `ExperimentAnalysis` tabulates."""
+    """Repeats the last point of the curve in a trial's last result, which `ExperimentAnalysis` tabulates.
+
+    Earlier points are left out, or a logistic regression would show its chosen λ with the accuracy of another λ.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self._latest = defaultdict[str, dict[str, float]](dict)  # by trial id
+        self._last_points: dict[str, dict[str, float]] = {}  # by trial id
 
     def log_trial_result(self, iteration: int, trial: Any, result: dict[str, Any]) -> None:
         if "update" in result:
-            self._latest[trial.trial_id] |= {"update": result["update"], **_select_metrics(result)}
+            self._last_points[trial.trial_id] = {"update": result["update"], **_select_metrics(result)}
         elif result["state"] not in ("waiting", "running"):
-            result.update(self._latest.pop(trial.trial_id, {}) | result)
+            result.update(self._last_points.pop(trial.trial_id, {}) | result)
         super().log_trial_result(iteration, trial, result)
 
     def update_config(self, trial: Any, config: dict[str, Any]) -> None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import struct
 from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -19,9 +23,10 @@ from tests.support.written_runs import TOP1, VALID_TOP1, write_run
 pytest.importorskip("ray.tune")
 from ray.tune import ExperimentAnalysis
 from tensorboardX.proto.event_pb2 import Event
+from tensorboardX.proto.plugin_hparams_pb2 import HParamsPluginData
 
 from harness.launch import tune
-from harness.launch.tune_results import name_experiment, replay_run
+from harness.launch.tune_results import list_callbacks, name_experiment, replay_run
 
 TAU, DECAY = "objective.tau_base", "evaluate.weight_decay"
 TEST_SCORE = 12.34375  # exact in float32
@@ -31,19 +36,64 @@ def plan_sweep() -> Plan:
     return Study("byol", grid={TAU: [0.5, 0.75], DECAY: [0, 0.25]}, seeds=1, name="mine").plan().plan
 
 
-def read_scalars(trial_folder: Path) -> dict[str, list[tuple[int, float]]]:
-    """Return the curves in a TensorBoard file, each of whose records has a length, an event and two checksums."""
+def read_summaries(trial_folder: Path) -> Iterator[tuple[int, Any]]:
+    """Yield the steps and values in a TensorBoard file, whose records each have a length, an event and checksums."""
     (file,) = trial_folder.glob("events.out.tfevents.*")
     content = file.read_bytes()
-    curves = defaultdict(list)
     while content:
         (length,) = struct.unpack("<Q", content[:8])
         event = Event.FromString(content[12 : 12 + length])
         content = content[16 + length :]
         for value in event.summary.value:
-            if value.HasField("simple_value"):
-                curves[value.tag.removeprefix("ray/tune/")].append((event.step, value.simple_value))
+            yield event.step, value
+
+
+def read_scalars(trial_folder: Path) -> dict[str, list[tuple[int, float]]]:
+    curves = defaultdict(list)
+    for step, value in read_summaries(trial_folder):
+        if value.HasField("simple_value"):
+            curves[value.tag.removeprefix("ray/tune/")].append((step, value.simple_value))
     return dict(curves)
+
+
+def log_trial(folder: Path, settings: dict[str, Any], reports: list[dict[str, Any]]) -> None:
+    """Pass the reports of one trial to the callbacks, as Tune does."""
+    trial = Mock(config=settings | {"run": {"key": "a"}}, local_path=str(folder), last_result={}, checkpoint=None)
+    callbacks = list_callbacks(Mock(missing=()))
+    for report in reports:
+        for callback in callbacks:
+            callback.on_trial_result(0, [trial], trial, report)
+        trial.last_result = report
+    for callback in callbacks:
+        callback.on_trial_complete(0, [trial], trial)
+
+
+def test_the_chosen_lambda_is_not_listed_with_the_accuracy_of_another(tmp_path: Path) -> None:
+    last_tried = {"state": "running", "update": 45, "logistic.lambda": 1e-6, "logistic.valid.top1": 20.0}
+    chosen = {"state": "running", "update": 46, "logistic.lambda": 0.1}
+    log_trial(tmp_path, {}, [last_tried, chosen, {"state": "done", "transfer.valid.top1": 30.0}])
+    row = json.loads((tmp_path / "result.json").read_text().splitlines()[-1])
+    assert row == {"state": "done", "update": 46, "logistic.lambda": 0.1, "transfer.valid.top1": 30.0}
+
+
+def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
+    settings = {"model.projector": [32, 16], "model.predictor": None, TAU: 0.5}
+    log_trial(tmp_path, settings, [{"state": "done", VALID_TOP1: 30.0}])
+    (start,) = (value for _, value in read_summaries(tmp_path) if value.tag == "_hparams_/session_start_info")
+    shown = HParamsPluginData.FromString(start.metadata.plugin_data.content).session_start_info.hparams
+    assert shown["model.projector"].string_value == "[32, 16]"
+    assert shown["model.predictor"].string_value == "None"
+    assert shown[TAU].number_value == 0.5
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_a_folder_is_named_after_the_only_experiment_with_missing_runs() -> None:
+    """A search repeats its best trials in a second experiment, whose plan also has the finished search."""
+    plan = plan_sweep()
+    finished = Study("simclr", seeds=1, first_seed=5, name="other").plan().plan
+    done = [replace(run, status="done") for run in finished.runs]
+    both = replace(plan, runs=(*done, *plan.runs), expansions=(*finished.expansions, *plan.expansions))
+    assert name_experiment(both).startswith("mine_laptop_")
 
 
 @pytest.mark.usefixtures("elsewhere")
