@@ -5,6 +5,7 @@ A retired run keeps its files but is excluded from tables, and the next command 
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -35,6 +36,8 @@ from harness.tracking.records import (
 
 FINISHED_FILE = "before_retirement.json"  # in the attempt's folder; the record from before it was retired
 WRITE_REMEDY = "run this command from an account and a machine with write access"
+# as launch/tune_results.py names them; the same folder may also hold the user's own Tune experiments
+_OUR_TUNE_EXPERIMENT = re.compile(r".+_\d{4}-\d\d-\d\d_\d\d-\d\d-\d\d_[0-9a-f]{6}")
 
 
 # Retiring
@@ -195,8 +198,9 @@ def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
         yield from _find_leftovers(runs, key, record)
     if not driver_is_running(ray_folder):
         yield from _find_caches(runs, records)
-        for tuner in sorted(runs.path.parent.glob(f"{TUNE_FOLDER}/*/tuner.pkl")):  # other folders are the user's
-            yield measure_garbage(tuner.parent, "Ray Tune's copy of the curves and validation scores")
+        for folder in sorted(runs.path.parent.glob(f"{TUNE_FOLDER}/*/")):
+            if _OUR_TUNE_EXPERIMENT.fullmatch(folder.name):
+                yield measure_garbage(folder, "Ray Tune's copy of the curves and validation scores")
     for folder in sorted(find_abandoned(ray_folder.glob("*"))):
         yield measure_garbage(folder, "left by a sweep that was killed")
 

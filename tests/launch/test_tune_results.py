@@ -16,6 +16,7 @@ import pytest
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.study.study import Study
+from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec
 from tests.support import CHECKOUT
 from tests.support.written_runs import TOP1, VALID_TOP1, write_run
@@ -130,6 +131,7 @@ def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_
     assert set(tune.execute_plan(plan, site, print).statuses.values()) == {"done"}
 
     (folder,) = (site.home / "tune").iterdir()
+    assert [one.path for one in find_garbage(site.runs, site.ray_folder)] == [folder]
     analysis = ExperimentAnalysis(folder)
     frame = analysis.dataframe()
     assert sorted(frame["config/run/key"]) == sorted(run.key for run in plan.runs)

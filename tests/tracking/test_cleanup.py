@@ -77,12 +77,14 @@ def test_tunes_results_are_a_cache_unless_a_sweep_is_writing_them(
 ) -> None:
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     site = Site(home=runs.path.parent, data=tmp_path, tracking_uri="")
-    for name in ("sweep", "mine"):
-        (site.home / "tune" / name).mkdir(parents=True)
-    (site.home / "tune" / "sweep" / "tuner.pkl").touch()
+    ours = site.home / "tune" / "table5b_laptop_2026-01-02_10-14-01_5d1592"
+    users = site.home / "tune" / "train_2026-01-02_10-14-01"  # Tune's default name
+    for folder in (ours, users):
+        folder.mkdir(parents=True)
+    (users / "tuner.pkl").touch()
     with driver_folder(site):
         assert list(find_garbage(runs, site.ray_folder)) == []
-    assert [one.path for one in find_garbage(runs, site.ray_folder)] == [site.home / "tune" / "sweep"]
+    assert [one.path for one in find_garbage(runs, site.ray_folder)] == [ours]
 
 
 def test_features_are_deleted_and_their_encoders_stay(
