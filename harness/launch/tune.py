@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import math
+import secrets
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
@@ -21,16 +22,16 @@ from typing import Any
 
 import ray
 from ray import tune
-from ray.exceptions import RayError
+from ray.exceptions import RayError, RayTaskError
 from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
 from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import PROCESS_DIED, ConfigError, describe_error
+from harness.core.files import write_json
 from harness.core.paths import display_path
 from harness.core.text import Say, pluralize
-from harness.execution.context import RunContext
 from harness.launch.cluster import (
     NODE_LABEL,
     Node,
@@ -121,9 +122,9 @@ def execute_plan(
         context = make_run_context(plan, site)
         if full_runs:
             context = adapt_context(context, plan.missing)
-        if keys := list_compile_checks(plan, resources):
-            _check_compiled_code(keys, context, gpus, say, faulty)
         setup = TrialSetup(context, folder, package_versions(), has_dashboard=dashboard)
+        if keys := list_compile_checks(plan, resources):
+            _check_compiled_code(keys, setup, gpus, say, faulty)
 
         searcher = PlanSearcher(queue, resources, setup, say, faulty)
         shutdown.let_runs_finish(searcher.close, say)
@@ -205,45 +206,68 @@ def _choose_resources(
 
 
 def _check_compiled_code(
-    keys: list[str], context: RunContext, gpus: ClusterGpus, say: Say, faulty: Collection[str] = ()
+    keys: list[str], setup: TrialSetup, gpus: ClusterGpus, say: Say, faulty: Collection[str] = ()
 ) -> None:
     """Compare compiled and eager code on the GPUs, unless cached; raise UserError if the check cannot run."""
     say(f"checking torch.compile for {pluralize(len(keys), 'configuration')}; this takes minutes the first time")
-    context = replace(context, device="cuda:0", threads=gpus.cores_per_gpu)
     gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}.difference(faulty)
     failed_nodes: list[str] = []
+    retries = _count_retries(len(gpu_nodes))
     while True:
-        answers = _ask_gpus_to_check(keys, context, gpus, [*faulty, *failed_nodes])
+        answers = _ask_gpus_to_check(keys, setup, gpus, say, [*faulty, *failed_nodes])
         failures = [answer for answer in answers if isinstance(answer, NodeError)]
         if not failures:
             break
         failure = next((one for one in failures if isinstance(one, UnusableGpuError)), failures[0])
         reason, nodes = failure.args
         failed_nodes += nodes
-        if len(failed_nodes) > _count_retries(len(gpu_nodes)) or gpu_nodes.issubset(failed_nodes):
+        if not retries or gpu_nodes.issubset(failed_nodes):
             if isinstance(failure, UnusableGpuError):
                 request_other_node()
             raise ConfigError(_locate_error(reason, nodes))
+        retries -= 1
         say(f"retrying the check: {_locate_error(reason, nodes)}")
     for note in dict.fromkeys(chain.from_iterable(answers)):
         say(note)
 
 
-def _ask_gpus_to_check(keys: list[str], context: RunContext, gpus: ClusterGpus, avoided: list[str]) -> list[Any]:
+def _ask_gpus_to_check(
+    keys: list[str], setup: TrialSetup, gpus: ClusterGpus, say: Say, avoided: list[str]
+) -> list[Any]:
     """Divide the checks among the GPUs, and return the notes or the NodeError of each."""
-    check = ray.remote(num_cpus=gpus.cores_per_gpu, num_gpus=1, label_selector=avoid_nodes(avoided))(_check_on_gpu)
+    setup = replace(setup, context=replace(setup.context, device="cuda:0", threads=gpus.cores_per_gpu))
+    options = {"num_cpus": gpus.cores_per_gpu, "num_gpus": 1, "label_selector": avoid_nodes(avoided)}
+    check = ray.remote(max_retries=0, **options)(_check_on_gpu)  # Ray would retry on the same node
     count = min(len(keys), gpus.count)
-    try:
-        return list(ray.get([check.remote(keys[first::count], context) for first in range(count)]))
-    except RayError as error:
-        remedy = "set HARNESS_COMPILE=0 to disable compilation"
-        raise ConfigError(f"could not check the compiled code ({describe_error(error)})", remedy) from None
+    names = [f"check-{secrets.token_hex(4)}" for _ in range(count)]
+    tasks = [check.remote(keys[first::count], setup, name) for first, name in enumerate(names)]
+    return [_await_check(task, key, setup, name, say) for task, key, name in zip(tasks, keys, names, strict=False)]
 
 
-def _check_on_gpu(keys: list[str], context: RunContext) -> list[str] | NodeError:
+def _check_on_gpu(keys: list[str], setup: TrialSetup, name: str) -> list[str] | NodeError:
+    """Check these runs, and keep the native output with the first. Ray ends the process after a task with a GPU."""
+    redirect_output(RunsFolder(Path(setup.context.runs)).run_folder(keys[0]), name, rank=0)
+    write_json(setup.placement_file(name), {"nodes": [find_own_node()]})
     from harness.launch.trial import check_compiled_code  # noqa: PLC0415  # imports torch
 
-    return check_compiled_code(keys, context)
+    return check_compiled_code(keys, setup.context)
+
+
+def _await_check(task: Any, key: str, setup: TrialSetup, name: str, say: Say) -> Any:
+    """Return the answer of a check. If its process has crashed, print its last lines and return a NodeError."""
+    log = RunsFolder(Path(setup.context.runs)).log_file(key)
+    ray.wait([task])
+    outputs = move_output_to_log(log, name)
+    try:
+        return ray.get(task)
+    except RayTaskError as error:
+        reason = describe_error(error.cause)
+    except RayError:
+        reason = name_crash(PROCESS_DIED, outputs)
+    for line in list_relevant_lines(outputs):
+        say(f"  {line}")
+    problem = f"could not check the compiled code: {reason} (log: {display_path(log)})"
+    return NodeError(f"{problem}; HARNESS_COMPILE=0 disables compilation", setup.read_nodes(name))
 
 
 def _count_retries(node_count: int) -> int:

@@ -142,7 +142,7 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
     monkeypatch.setattr(trial, "find_own_node", lambda: "node")
     monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
     with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
-        tune._check_compiled_code(["key"], place, ClusterGpus(8), lambda _: None)
+        tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(8), lambda _: None)
     assert one_node_job.exists() == is_gpu_faulty
 
 

@@ -379,11 +379,11 @@ def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
     answers = {"a": NodeError("ECC error", ["a"]), "b": ["a note"]}
     monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
     said = list[str]()
-    tune._check_compiled_code(["key"], place, ClusterGpus(16), said.append)
+    tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
     assert said[-1] == "a note"
     answers["b"] = NodeError("no compiler", ["b"])
     with raises_naming(ConfigError, "host-b", "no compiler"):
-        tune._check_compiled_code(["key"], place, ClusterGpus(16), said.append)
+        tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
 
 
 def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
@@ -393,7 +393,7 @@ def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
     answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
     monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
     said = list[str]()
-    tune._check_compiled_code(["key"], place, ClusterGpus(64), said.append)
+    tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(64), said.append)
     assert said[-1] == "a note"
 
 
