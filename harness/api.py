@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import pandas as pd
 
+from harness.config.default_names import choose_name
 from harness.config.experiment import Experiment
 from harness.config.names import is_file_name
 from harness.config.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
@@ -48,7 +49,8 @@ def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> E
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
-    return modify_experiment(found[0], importer.import_inputs(use_full_names(changes, found, {})))
+    command = use_full_names(changes, found, {})
+    return choose_name(modify_experiment(command.sign(found[0]), importer.import_inputs(command.changes)))
 
 
 def sweep(

@@ -13,11 +13,10 @@ from harness.commands.output import print_json, print_lines, print_table, text_t
 from harness.config.experiment import format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
-from harness.planning.estimate import Estimate, advise_on_toy_data, count_finished, expected_speeds, format_hours
+from harness.planning.estimate import Estimate, count_finished, expected_speeds, format_hours
 from harness.planning.gpus import find_fewest_gpus
 from harness.planning.plan import Plan, PlannedRun, run_title, total_device_hours
 from harness.planning.simulation import kept_disk_bytes
-from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.study.study import Study
 
 
@@ -40,7 +39,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def plan(
     *, json: bool, yaml: bool, runs: bool, details: bool, gpu: str | None, gpus: int | None, **arguments: Any
 ) -> int:
-    """Print the cost of the missing runs, a breakdown by table if there are several, and any requested details."""
+    """Print the summary and the cost, a breakdown by table if there are several, and any requested details."""
     study = make_study(arguments)
     if yaml:
         files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
@@ -54,8 +53,8 @@ def plan(
 
 
 def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = False) -> None:
-    print_cost(estimate)
-    _print_hyperparameters(estimate.plan)
+    print_lines(study.summarize(estimate))
+    print_lines(str(estimate).splitlines())
     if len(estimate.plan.expansions) > 1:
         _print_tables(estimate.plan)
     if details:
@@ -63,39 +62,11 @@ def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = 
         _print_datasets(estimate.plan)
     if runs:
         _print_runs(estimate.plan)
-    print_lines(f"when run, {effect}" for effect in study.describe_saving())
-    advise_on_toy_data(estimate.plan.expansions, print_line)
 
 
 def print_cost(estimate: Estimate) -> None:
     print_lines(str(estimate).splitlines())
     print_lines(estimate.notes)
-
-
-def _print_hyperparameters(plan: Plan) -> None:
-    """Print the hyperparameters of custom experiments that can change with the batch size."""
-    cells: dict[tuple[str, ...], list[str]] = {}
-    for expansion in plan.expansions:
-        for replicate in expansion.replicates:
-            spec = replicate.pretraining
-            if spec and not expansion.experiment.is_packaged and not expansion.declared[replicate.cell].repeats:
-                cells.setdefault(_describe_hyperparameters(spec), []).append(replicate.cell)
-    if not cells:
-        return
-    table = text_table(["cell", "optimizer"], ["base lr", "batch size", "peak lr", "trust coefficient", "tau"])
-    for row, names in cells.items():
-        first, *others = dict.fromkeys(names)
-        table.add_row(f"{first} and {len(others)} more" if others else first, *row)
-    print_line("")
-    print_table(table)
-
-
-def _describe_hyperparameters(spec: PretrainSpec) -> tuple[str, ...]:
-    optimizer = spec.optimizer
-    peak = peak_learning_rate(optimizer.base_lr, spec.schedule.batch_size, optimizer.name)
-    trust = f"{optimizer.trust_coefficient:.3g}" if optimizer.trust_coefficient else "-"
-    tau = f"{spec.objective.tau_base:.5g}" if spec.objective.tau_base else "-"
-    return optimizer.name, f"{optimizer.base_lr:.3g}", str(spec.schedule.batch_size), f"{peak:.3g}", trust, tau
 
 
 def _print_tables(plan: Plan) -> None:

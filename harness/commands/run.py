@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
-from harness.commands.plan import print_cost, print_plan
+from harness.commands.plan import print_plan
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
@@ -31,7 +31,8 @@ from harness.tracking.cleanup import restore_runs
 def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
-    parser.add_argument("--dry-run", action="store_true", help="only print the runs and their cost, as `plan` does")
+    parser.add_argument("--dry-run", action="store_true", help="only print the summary and the cost, as `plan` does")
+    parser.add_argument("--runs", action="store_true", help="with --dry-run: list every run with its key and cost")
     parser.add_argument(
         "--redo-changed", action="store_true", help="repeat runs from the start if their code has changed"
     )
@@ -49,13 +50,15 @@ def run(
     yes: bool,
     frozen_config: Path | None,
     dry_run: bool,
+    runs: bool,
     **arguments: Any,
 ) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
+    _check_listing(runs, dry_run)
     if dry_run:
         study = _select_study(command_name, arguments)
         estimate = study.plan()
-        print_plan(study, estimate, runs=True)
+        print_plan(study, estimate, runs=runs)
         if redo_changed:
             announce_changed_runs(estimate.plan, study.site, print_line)
         return 0
@@ -65,6 +68,11 @@ def run(
         raise ConfigError("--frozen-config already has its targets and options", "remove the other arguments")
     with open_job(frozen_config) as saved:
         return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), debug, redo_changed, yes)
+
+
+def _check_listing(runs: bool, dry_run: bool) -> None:
+    if runs and not dry_run:
+        raise ConfigError("--runs lists the runs of a dry run", "add --dry-run; --seeds N repeats each run")
 
 
 def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
@@ -98,6 +106,8 @@ def check_job(
     if arguments.pop("debug"):
         raise ConfigError("--debug needs a terminal, but a batch job has none", "remove --debug or --submit")
     is_dry_run = arguments.pop("dry_run")
+    lists_runs = arguments.pop("runs")
+    _check_listing(lists_runs, is_dry_run)
     if frozen := arguments.pop("frozen_config"):  # it was checked when it was first submitted
         if redo_changed:
             raise ConfigError("--frozen-config: the runs were fixed at submission", "remove --redo-changed")
@@ -105,13 +115,15 @@ def check_job(
     study = _select_study(command_name, arguments)
     if is_dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
         estimate = study.plan(**job.gpus)
-        _print_job_cost(estimate, job)
+        print_plan(study, _spread_over_array(estimate, job), runs=lists_runs)
         changed = announce_changed_runs(estimate.plan, study.site, print_line) if redo_changed else set()
         if not (estimate.todo or estimate.later_runs or changed):
             return None
         command = ["run", "--frozen-config", str(study.site.home / JOBS_FOLDER / "DATE-TIME")]
         return JobCommand(command, needs_gpus=estimate.needs_gpus)
     estimate = study.check(**job.gpus)
+    while not study.reserve_names():
+        estimate = study.check(**job.gpus)
     with ExitStack() as undo:
         if redo_changed:
             retired = retire_changed_runs(estimate.plan, study.site, print_line, partial(_confirm_redo, yes))
@@ -120,7 +132,7 @@ def check_job(
         if not (estimate.todo or estimate.later_runs):
             _print_finished_study(study)
             return None
-        _print_job_cost(estimate, job)
+        print_plan(study, _spread_over_array(estimate, job), runs=False)
         folder = write_job(study.selection, study.site.home)
         undo.callback(shutil.rmtree, folder)
 
@@ -145,11 +157,9 @@ def _print_finished_study(study: Study) -> None:
         raise ConfigError(f"no job was submitted, because no run can complete the tables: {error}") from None
 
 
-def _print_job_cost(estimate: Estimate, job: Job) -> None:
-    """Print the cost; the time assumes that all jobs of an array start at once."""
-    if estimate.gpus:
-        estimate = replace(estimate, gpus=estimate.gpus * job.count, jobs=job.count)
-    print_cost(estimate)
+def _spread_over_array(estimate: Estimate, job: Job) -> Estimate:
+    """Return the cost if all jobs of an array start at once."""
+    return replace(estimate, gpus=estimate.gpus * job.count, jobs=job.count) if estimate.gpus else estimate
 
 
 def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:

@@ -11,7 +11,17 @@ from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.encoders import read_description
 from harness.config.experiment import Experiment
-from harness.config.labels import SettingLabel, name_cells, read_row_values, title_dataset, title_row, value_to_label
+from harness.config.labels import (
+    METHOD_COLUMN,
+    SettingLabel,
+    name_cells,
+    read_row_values,
+    spell_value,
+    title_dataset,
+    title_evaluation,
+    title_row,
+    value_to_label,
+)
 from harness.config.setting_names import EVALUATION_PREFIX
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
@@ -23,7 +33,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 
 _MOST_CONVERSIONS = 4  # the maximum number of replaced values that a note lists per setting
-_SCALE_SETTINGS = ("data.dataset", "data.image_size", "model.encoder", "schedule.epochs", "schedule.batch_size")
+_MOST_OWN_SETTINGS = 2  # the summary of a run lists only this many replaced settings
 
 
 @dataclass(frozen=True)
@@ -207,6 +217,19 @@ class ExpandedTable:
             return {name: cell.title for name, cell in self.custom_cells.items()}
         return self.name_all_cells()
 
+    @cached_property
+    def run_names(self) -> dict[str, str]:
+        """Return the names of `row_names` for the terminal, with swept values in the user's words: `BYOL tau=0.9`."""
+        names = dict(self.row_names)
+        for name, row in self.row_values.items():
+            cell = self.declared[name]
+            if cell.trial and cell.main_cell not in self.experiment.display.labels:
+                values = [f"{self.experiment.spell(key)}={spell_value(one)}" for key, one in cell.combination.items()]
+                names[name] = " ".join([str(row[METHOD_COLUMN]), *values])
+                if cell.repeats:
+                    names[name] += f", {title_evaluation(self.experiment, cell.evaluation_name, self.evaluations)}"
+        return names
+
     def name_all_cells(self) -> dict[str, str]:
         """Return a name for each cell that can be understood without the table."""
         cells = [self.declared[cell] for cell in self.cell_settings]
@@ -300,29 +323,26 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     return description
 
 
-def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> list[str]:
+def describe_conversions(expansion: ExpandedTable, *, only_own: bool = False) -> list[str]:
     """Return a sentence that lists the values of a custom experiment that the profile replaces, if any.
 
-    With `brief`, list only the main scale settings and the settings from the user's methods and cells.
+    With `only_own`, list only the first few values from the user's methods and cells.
     """
     by_setting: dict[str, list[str]] = {}
-    named = set(_SCALE_SETTINGS)
     for replicate in expansion.replicates:
         for one in replicate.converted:
-            by_setting.setdefault(one.setting, []).append(f"{value_to_label(one.paper)} → {value_to_label(one.here)}")
-            if one.is_own or not brief:
-                named.add(one.setting)
+            if one.is_own or not only_own:
+                conversion = f"{value_to_label(one.paper)} → {value_to_label(one.here)}"
+                by_setting.setdefault(one.setting, []).append(conversion)
     parts = []
     for setting, conversions in by_setting.items():
-        if setting not in named:
-            continue
         distinct = list(dict.fromkeys(conversions))
         part = f"{setting} {', '.join(distinct[:_MOST_CONVERSIONS])}"
         if len(distinct) > _MOST_CONVERSIONS:
             part += " and so on"
         parts.append(part)
-    if rest := len(by_setting) - len(parts):
-        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')} (listed in the report's notes)")
+    if only_own and len(parts) > _MOST_OWN_SETTINGS:
+        parts[_MOST_OWN_SETTINGS:] = [f"{len(parts) - _MOST_OWN_SETTINGS} more (listed in the report's notes)"]
     return [f"The {expansion.profile} profile changes {'; '.join(parts)}."] if parts else []
 
 
@@ -337,7 +357,7 @@ def describe_methods(expansion: ExpandedTable) -> list[str]:
             by_file.setdefault(method.file, []).append(one)
     lines = []
     for file, method in methods.items():
-        labels = {_label_row(expansion, one.cell) for one in by_file[file]}
+        labels = {label_row(expansion, one.cell) for one in by_file[file]}
         name = labels.pop() if len(labels) == 1 else method.name
         parts = []
         if note := method.note.removesuffix("."):
@@ -349,10 +369,11 @@ def describe_methods(expansion: ExpandedTable) -> list[str]:
     return lines
 
 
-def describe_unapplied_settings(expansion: ExpandedTable) -> list[str]:
+def describe_unapplied_settings(expansion: ExpandedTable, *, in_users_words: bool = False) -> list[str]:
     """Return a sentence for each setting of the experiment that some of its pretraining runs cannot apply."""
     trained = {one.cell: expansion.declared[one.cell] for one in expansion.replicates if one.pretraining}
     cells = [cell for cell in trained.values() if not cell.repeats]
+    cell_names = expansion.run_names if in_users_words else expansion.row_names
     sentences = []
     for setting in dict.fromkeys(name for cell in cells for name in cell.unapplied):
         if setting.startswith(EVALUATION_PREFIX):  # it is meant for another column
@@ -361,14 +382,16 @@ def describe_unapplied_settings(expansion: ExpandedTable) -> list[str]:
         names = []
         for cell in cells:
             if cell.row not in applying_rows:
-                names.append(_label_row(expansion, cell.name))
+                names.append(label_row(expansion, cell.name))
             elif setting in cell.unapplied:
-                names.append(expansion.row_names.get(cell.name, cell.name))
-        sentences.append(escape_controls(f"{setting} does not apply to {join_words(list(dict.fromkeys(names)))}."))
+                names.append(cell_names.get(cell.name, cell.name))
+        word = expansion.experiment.spell(setting) if in_users_words else setting
+        sentences.append(escape_controls(f"{word} does not apply to {join_words(list(dict.fromkeys(names)))}."))
     return sentences
 
 
-def _label_row(expansion: ExpandedTable, cell: str) -> str:
+def label_row(expansion: ExpandedTable, cell: str) -> str:
+    """Return the display name of a cell's method or encoder."""
     if cell in expansion.custom_cells:
         return expansion.custom_cells[cell].label
     return title_row(expansion.experiment, expansion.declared[cell])

@@ -98,6 +98,9 @@ class Origin:
         files: the paths of the user's files that declare the experiment.
         was_saved: whether the experiment was loaded by name from the saved experiments.
         imports: the encoders that the user's recipes name, once they have been imported.
+        words: what the user has called each setting, such as `tau` for `objective.tau_base`.
+        command: a hash of the target and the options that define the experiment.
+        short_name: the default name without a suffix; empty if the user has named the experiment.
 
     """
 
@@ -105,6 +108,9 @@ class Origin:
     files: tuple[str, ...] = ()
     was_saved: bool = False
     imports: Imports = field(default_factory=dict)
+    words: dict[str, str] = field(default_factory=dict)
+    command: str = ""
+    short_name: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -264,6 +270,10 @@ class Experiment:
     def where(self, key: str) -> str:
         """Return the origin (file and line, or option) of a dotted key or of its nearest enclosing section."""
         return self.origin.places.get(find_nearest_key(key, self.origin.places), self.name)
+
+    def spell(self, setting: str) -> str:
+        """Return a setting's name as the user wrote it."""
+        return self.origin.words.get(setting, setting)
 
     def find_place(self, setting: str) -> str:
         """Return the dotted key under which the experiment has a setting, such as `grid.objective.beta`."""
@@ -446,15 +456,19 @@ def _check_texts(experiment: Experiment) -> None:
 def check_experiment_name(experiment: Experiment) -> None:
     """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
     name = experiment.name
-    if not _NAME.fullmatch(name) or is_file_name(name):
+    if not is_valid_name(name):
         raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
-    if _is_reserved(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
+    if is_reserved_name(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
         raise experiment.error(
             "name", f"'{name}' is the name of a table, figure, method or recipe; choose another name"
         )
 
 
-def _is_reserved(name: str) -> bool:
+def is_valid_name(name: str) -> bool:
+    return bool(_NAME.fullmatch(name)) and not is_file_name(name)
+
+
+def is_reserved_name(name: str) -> bool:
     if name in list_methods() or name.isdigit() or name.partition("-")[0] in table_ids():
         return True
     return name.startswith(("table", "figure")) or name in ("results", "findings", *experiment_file_names("recipes"))
@@ -521,8 +535,9 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     if not is_saved:  # a saved experiment already refers to encoders and datasets by name
         data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
     stem = short_name(path)
-    default_name = f"my-{stem}" if _is_reserved(stem) else stem
+    default_name = f"my-{stem}" if is_reserved_name(stem) else stem
     experiment = base.extend({"name": default_name, **data}, resolver.origins)
+    experiment = experiment.with_origin(words=base.origin.words | resolver.words)
     check_experiment(experiment)
     check_experiment_name(experiment)
     if is_saved:

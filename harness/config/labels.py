@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from harness.config.cells import DeclaredCell, is_before_training
@@ -227,6 +229,17 @@ def value_to_label(value: Any) -> SettingLabel:
     if value is None or isinstance(value, bool | int | str):
         return short_name(value) if is_file_name(value) else value
     return str([_round_for_label(item) if isinstance(item, float) else item for item in value])
+
+
+def spell_value(value: Any) -> str:
+    """Return the value of a setting as one would write it on the command line."""
+    if isinstance(value, list | tuple):
+        return f"[{','.join(map(spell_value, value))}]"
+    if isinstance(value, float):
+        return f"{_round_for_label(value):.12g}"
+    if isinstance(value, str):
+        return Path(value).name if is_file_name(value) else value
+    return json.dumps(value)
 
 
 def _round_for_label(value: float) -> float:

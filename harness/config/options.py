@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import math
 import os
-import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
+from harness.config.default_names import INCIDENTAL_KEYS, identify_command, name_briefly
 from harness.config.encoders import count_finished_seeds
 from harness.config.experiment import (
     CUSTOM_DATA_EVALUATION,
     DEFAULT_EVALUATION,
     DISPLAY_KEYS,
-    MAX_NAME_LENGTH,
     Experiment,
     check_experiment,
     check_experiment_name,
@@ -27,7 +26,6 @@ from harness.config.names import (
     experiment_file_names,
     is_file_name,
     locate_files,
-    short_name,
 )
 from harness.config.search import parse_search_space
 from harness.config.setting_names import EVALUATION_PREFIX, NameResolver, check_shorthand, takes_list
@@ -37,7 +35,6 @@ from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import find_dataset
 
 _SEARCH_KEYS = ("over", "trials", "stop_early")
-_NAMES_LENGTH = 40  # if the joined row names are longer, the experiment's name uses the number of rows instead
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
 _FILES_TO_WRITE = {
     "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
@@ -121,9 +118,23 @@ def parse_options(options: Mapping[str, Any]) -> dict[str, Any]:
     return dict(locate_files(changes, Path()))
 
 
-def use_full_names(
-    changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]
-) -> dict[str, Any]:
+@dataclass(frozen=True)
+class Command:
+    """The options of a command before any file is imported, with the full names of settings and the user's words."""
+
+    changes: dict[str, Any]
+    words: dict[str, str]
+
+    def select(self, keys: Iterable[str]) -> Command:
+        return replace(self, changes={key: self.changes[key] for key in keys})
+
+    def sign(self, target: Experiment) -> Experiment:
+        """Return a target that records this command, from which its default name is derived."""
+        command = identify_command(target, self.changes)
+        return target.with_origin(command=command, words=target.origin.words | self.words)
+
+
+def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]) -> Command:
     """Expand the setting names in the result of `parse_options` to their full names in these targets.
 
     `shorthands` has the user's words for each setting that was given without `--set` or `--grid`, such as `--lr 0.1`.
@@ -134,13 +145,14 @@ def use_full_names(
     varied = {setting for target in targets for setting in target.varied}
     for word, typed in shorthands.items():
         check_shorthand(word, scope, typed)
-    resolved = NameResolver(scope, origins).resolve_experiment(changes, varied)
+    resolver = NameResolver(scope, origins)
+    resolved = resolver.resolve_experiment(changes, varied)
     for section in ("grid", "paired"):
         for (word, values), name in zip(changes.get(section, {}).items(), resolved.get(section, ()), strict=True):
             # in an explicit grid, `evaluate.lr=0.1,0.3` clearly gives each probe one learning rate
             if takes_list(name, scope) and (word in shorthands or not name.startswith(EVALUATION_PREFIX)):
                 _require_lists(word, values, shorthands.get(word, f"--{section}"))
-    return resolved
+    return Command(resolved, resolver.words)
 
 
 def _require_lists(word: str, values: Any, where: str) -> None:
@@ -180,10 +192,19 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         experiment = replace(experiment, seeds=seeds, seed_count=count)
     if changes.keys() - DISPLAY_KEYS or not target.name:
         check_experiment(experiment)
-        name = target.name if target.origin.was_saved else _name_experiment(target, experiment)
-        experiment = replace(experiment, name=changes.get("name") or name)
+        experiment = _name_experiment(target, experiment, changes)
         check_experiment_name(experiment)
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
+
+
+def _name_experiment(target: Experiment, changed: Experiment, changes: Mapping[str, Any]) -> Experiment:
+    if changes.get("name"):
+        return changed.with_origin(short_name="")
+    is_same = target.origin.was_saved or changes.keys() <= set(INCIDENTAL_KEYS)
+    if is_same and target.name and not target.is_packaged:
+        return changed
+    name = name_briefly(target, changed)
+    return replace(changed, name=name).with_origin(short_name=name)
 
 
 def use_finished_seeds(experiment: Experiment) -> Experiment:
@@ -213,46 +234,3 @@ def _name_options(changes: Mapping[str, Any]) -> dict[str, str]:
             for name in value:
                 origins[f"{key}.{name}"] = f"--{name}" if key == "search" else option
     return origins
-
-
-def _name_experiment(target: Experiment, changed: Experiment) -> str:
-    """Return the target's name followed by what the options change: `table5b-epochs100`, `table3-with-mine`."""
-    parts = _name_rows(target, changed)
-    for key in ("data", "evaluate_on"):
-        if getattr(changed, key) != getattr(target, key):
-            parts.append(short_name(getattr(changed, key)))
-    if changed.evaluations != target.evaluations:
-        parts += map(short_name, changed.evaluations)
-    for setting, value in changed.set.items():
-        if (setting, value) not in target.set.items():
-            separator = "_" if isinstance(value, str) else ""
-            parts.append(_name_setting(setting) + separator + short_name(value))
-    for setting in changed.varied:
-        if setting not in target.varied:
-            parts.append(_name_setting(setting))
-    if changed.search and not target.search:
-        parts.append("search")
-    if len(parts) == 1 and (target.is_packaged or not target.name):  # the plain name is reserved
-        parts.append("changed" if target.name else "run")
-    return "-".join(parts)[:MAX_NAME_LENGTH]
-
-
-def _name_setting(setting: str) -> str:
-    return short_name(setting.rpartition(".")[2])
-
-
-def _name_rows(target: Experiment, changed: Experiment) -> list[str]:
-    """Return the first parts of an experiment's name: its target, and the methods and encoders that are added."""
-    earlier = (*target.methods, *target.encoders)
-    rows = [short_name(one) for one in (*changed.methods, *changed.encoders) if one not in earlier]
-    if len("-and-".join(rows)) > _NAMES_LENGTH and len(rows) > 1:
-        noun = "rows" if changed.methods else "encoders"
-        rows = [f"{len(rows)}-{noun}"]
-    if target.name and target.table and rows:
-        added = re.sub(r"[^A-Za-z0-9]+", "-", "-and-".join(sorted(rows)))
-        return [target.name, "with", added[:_NAMES_LENGTH].strip("-")]
-    if target.name:
-        return [target.name]
-    if target.recipe:
-        return [short_name(target.recipe), *rows]
-    return ["compare" if changed.methods else "evaluate", *rows]

@@ -10,11 +10,12 @@ import json
 import os
 import time
 from collections.abc import Collection, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from harness.config.default_names import WRITE_REMEDY, hold_name, write_owner
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
     DATASETS_FILE,
@@ -33,7 +34,6 @@ from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, shared_path_exists, write_user_file
 from harness.core.from_dict import from_dict
-from harness.core.lease import hold_lease
 from harness.core.paths import display_path
 from harness.core.text import join_words, print_notice
 from harness.specs.datasets import dataset_facts
@@ -45,7 +45,6 @@ _WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", *DISPLAY_KEYS} 
 # `report` saves these options, but not `--test`, so that looking at all test results once does not reveal them for good
 _REPORT_KEYS = ("caption", "baseline", "differences", "plus_minus", "matrix", "wide")
 _TEXT_OPTIONS = ("--label", "--caption")
-_REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
 
 
 @dataclass(frozen=True)
@@ -170,11 +169,10 @@ def list_own_texts(experiment: Experiment) -> list[str]:
 def describe_saving(experiment: Experiment) -> str:
     """Describe whether saving creates, changes or continues an experiment."""
     changes = list_changes(experiment)
-    if changes is None:
-        return f"this starts the new experiment '{experiment.name}'"
-    if changes:
-        return f"this changes {join_words(changes)} of the experiment '{experiment.name}'"
-    return f"this continues the experiment '{experiment.name}'"
+    if changes is not None:
+        return f"replaces its saved {join_words(changes)}" if changes else "continued"
+    short = experiment.origin.short_name
+    return "new" if short in ("", experiment.name) else f"new; {short} was used for other options"
 
 
 def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
@@ -185,15 +183,13 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
     folder = experiments_folder() / experiment.name
     copies = FileCopies(experiment.origin.imports)
     definition = format_yaml(copies.add_files(experiment.to_dict())).encode()
-    with ExitStack() as stack:
-        try:
-            stack.enter_context(hold_lease(experiments_folder() / f".{experiment.name}.lease"))
-        except OSError as error:
-            raise ConfigError(f"{experiments_folder()} cannot be written ({error.strerror})", _REMEDY) from None
+    with hold_name(experiment.name):
         earlier = _keep_earlier_definition(folder) if list_changes(experiment) else None
         if experiment.search and is_superseded(experiment):
             _withdraw_winners(experiments_folder() / name_best(experiment.name))
         copies.originals |= _list_own_files(experiment)
+        if experiment.origin.command:  # otherwise, the saved definition is only being updated
+            write_owner(experiment)
         copies.write(folder)
         _write_datasets(folder, expansion)
         _write_definition(folder, definition)
@@ -237,8 +233,8 @@ def _write_definition(folder: Path, definition: bytes) -> None:
     if _has_content(folder / EXPERIMENT_FILE, definition):
         return
     times = {hashlib.sha256(definition).hexdigest(): time.time()}
-    write_user_file(folder / SAVED_FILE, json.dumps(times).encode(), _REMEDY)
-    write_user_file(folder / EXPERIMENT_FILE, definition, _REMEDY)
+    write_user_file(folder / SAVED_FILE, json.dumps(times).encode(), WRITE_REMEDY)
+    write_user_file(folder / EXPERIMENT_FILE, definition, WRITE_REMEDY)
 
 
 def _keep_earlier_definition(folder: Path) -> Path:
@@ -247,7 +243,7 @@ def _keep_earlier_definition(folder: Path) -> Path:
     while shared_path_exists(folder / f"earlier-{number}.yaml"):
         number += 1
     file = folder / f"earlier-{number}.yaml"
-    write_user_file(file, read_file(folder / EXPERIMENT_FILE), _REMEDY)
+    write_user_file(file, read_file(folder / EXPERIMENT_FILE), WRITE_REMEDY)
     return file
 
 
@@ -305,4 +301,4 @@ def _has_content(file: Path, content: bytes) -> bool:
 
 def _write_if_changed(file: Path, content: bytes) -> None:
     if not _has_content(file, content):
-        write_user_file(file, content, _REMEDY)
+        write_user_file(file, content, WRITE_REMEDY)

@@ -23,7 +23,7 @@ def list_scale_notices(expansion: ExpandedTable) -> list[str]:
         *_describe_unscaled(expansion),
         *_describe_overruled(expansion),
         *_describe_changed_views(expansion),
-        *describe_unapplied_settings(expansion),
+        *describe_unapplied_settings(expansion, in_users_words=True),
         *_describe_merged_cells(expansion),
         *_describe_dropped_crops(expansion),
         *describe_unequal_lengths(expansion),

@@ -316,6 +316,11 @@ class NameResolver:
         self.origins = dict(origins)
         self._full_names: dict[str, str] = {}
 
+    @property
+    def words(self) -> dict[str, str]:
+        """Return the word that was written for each setting so far, by its full name."""
+        return {name: word for word, name in self._full_names.items()}
+
     def resolve_experiment(self, data: Mapping[str, Any], varied: Collection[str] = ()) -> dict[str, Any]:
         """Expand the setting names in the keys of an experiment. The types must already be validated.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
@@ -91,7 +91,7 @@ class Estimate:
             notes.append(warning)
         for one in self.plan.expansions:
             sentences = (
-                *describe_conversions(one, brief=True),
+                *describe_conversions(one, only_own=True),
                 *list_scale_notices(one),
                 *describe_size_differences(one),
             )
@@ -115,7 +115,8 @@ class Estimate:
                 lines.append(describe_gpus_per_run(self.resources.values()))
             else:
                 lines.append(_describe_fewest(plan, memory_gb))
-        lines.append(_describe_disk(self.schedule))
+        if self.schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
+            lines.append(_describe_disk(self.schedule))
         return "\n".join(lines)
 
 
@@ -190,15 +191,12 @@ def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
     return {shape: plan.speeds.speed(shape) for shape in sorted(shapes)}
 
 
-def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
+def announce_work(plan: Plan, say: Say) -> None:
     """Print how many runs a command is about to start, and the estimated time."""
     say(_describe_runs(plan))
     if not plan.missing:
         return
-    time = _describe_time(plan)
-    if with_ray and plan.speeds.machine.memory_gb is None:
-        time += ", plus about a minute to start Ray"
-    say(time)
+    say(_describe_time(plan))
     if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
         say("FFCV is not installed, so JPEG decoding will be slower; install it with `make setup`")
     schedule = simulate_schedule(plan.missing)
@@ -285,13 +283,13 @@ def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
         say(f"this CPU supports bfloat16: --set {setting}=bfloat16 may be about twice as fast (it starts a new run)")
 
 
-def advise_on_toy_data(expansions: Sequence[ExpandedTable], say: Say) -> None:
-    """Warn if custom rows are evaluated on toy data, and explain how to use real data."""
+def advise_on_toy_data(expansions: Sequence[ExpandedTable]) -> Iterator[str]:
+    """Yield a warning if custom rows are evaluated on toy data, which explains how to use real data."""
     custom_cells = chain.from_iterable(expansion.custom_cells.values() for expansion in expansions)
     subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
     replicates = chain.from_iterable(table.replicates for table in expansions if table.custom_cells)
     if any(one.evaluation.data.is_toy for one in replicates):
-        say(
+        yield (
             f"the {expansions[0].profile} profile uses toy data, so its results cannot be used to judge {subject}. "
             f"To use the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
         )

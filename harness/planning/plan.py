@@ -48,7 +48,7 @@ class NeededRun:
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
     changed_files: for a run that has begun and is not running, the source files that have changed since it ran.
-    row_name: the display name of the first cell if it belongs to a sweep or a custom row, such as `τ base 0.9`.
+    row_name: the display name of the first cell if it belongs to a sweep or a custom row, such as `BYOL tau=0.9`.
     paper_name: the name of the first cell in its paper, if any.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
     swept: the first cell's values of the swept settings.
@@ -258,7 +258,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
             cells=tuple(dict.fromkeys(f"{table.name}:{one.cell}" for table, one in uses[key])),
             seed=first.seed,
             changed_files=changed_files,
-            row_name=expansion.row_names.get(first.cell, ""),
+            row_name=expansion.run_names.get(first.cell, ""),
             paper_name=expansion.paper_names.get(first.cell, ""),
             seed_position=min(one.position for _, one in uses[key]),
             swept=tuple(expansion.declared[first.cell].combination.items()),

@@ -17,7 +17,6 @@ from harness.core.text import Say, format_duration, print_notice
 from harness.launch.driver import Outcome
 from harness.launch.progress import describe_notes
 from harness.planning.estimate import (
-    advise_on_toy_data,
     announce_work,
     count_finished,
     format_hours,
@@ -85,6 +84,8 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         say(f"repeating runs whose weights were deleted when another candidate was selected: {titles}")
         plan = plan_runs(plan.expansions, profile, site)
     warn_of_outdated_runs(plan.runs)
+    if plan.missing:
+        _announce(plan, site, say)
     ready = ensure_datasets(plan, site, say)
     runnable = {run.key for run in ready.runs}
     problems = [f"{run_title(run)} is missing its dataset" for run in plan.missing if run.key not in runnable]
@@ -97,9 +98,8 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     with nullcontext() if debug else refuse_breakpoints():
         check_custom_transforms(ready, site)
     warn_of_changed_code(plan.runs)  # before spending compute on new seeds
-    local = _find_other_machine(plan, site)
-    announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
-    advise_on_toy_data(plan.expansions, say)
+    if len(ready.missing) < len(plan.missing):
+        _announce(ready, site, say)
     suggest_bfloat16(ready, site, say)
     rewrite = partial(_rewrite_tables, selection, site, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray
@@ -121,6 +121,11 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     if not failures:
         failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
     return problems + failures
+
+
+def _announce(plan: Plan, site: Site, say: Say) -> None:
+    local = _find_other_machine(plan, site)
+    announce_work(price_on_machine(plan, local, site) if local else plan, say)
 
 
 def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:

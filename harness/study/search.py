@@ -98,7 +98,7 @@ def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mappi
 
 def describe_winners(best: ExpandedTable) -> str:
     """Return the message that announces the best trials and their test runs."""
-    names = [name for cell, name in best.row_names.items() if best.declared[cell].trial]
+    names = [name for cell, name in best.run_names.items() if best.declared[cell].trial]
     pronoun = "them" if len(names) > 1 else "it"
     test = f"{best.name} tests {pronoun} with {pluralize(len(best.seeds), 'new seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.cells import BEST_CELL, UNTRAINED_CELL
+from harness.config.default_names import choose_name, recall_owner
 from harness.config.encoders import read_description
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
@@ -171,7 +172,8 @@ def select_experiments(
     if "name" in changes and len(bases) > 1:
         raise ConfigError(f"--name: needs a single experiment, but the targets select {len(bases)}", "leave it out")
 
-    changes = use_full_names(changes, bases, shorthands)
+    command = use_full_names(changes, bases, shorthands)
+    changes = command.changes
     fitting = _list_fitting_targets(bases, changes, refusals)
     if everything:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
@@ -181,7 +183,9 @@ def select_experiments(
     expansions = {}
     for base, keys in fitting:
         try:
-            experiment = modify_experiment(base, _fit_encoders(base, {key: changes[key] for key in keys}))
+            its_changes = _fit_encoders(base, {key: changes[key] for key in keys})
+            experiment = modify_experiment(command.select(keys).sign(base), its_changes)
+            experiment = choose_name(experiment, [earlier for _, earlier in made])
             experiment = importer.import_from_recipes(experiment)
             if experiment.has_runs:
                 expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
@@ -424,7 +428,7 @@ def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
 def _read_custom(name: str, source: Source | None) -> Experiment:
     if source and name in source.definitions:
         return source.unpack(name)
-    return find_experiment(name)
+    return recall_owner(find_experiment(name))
 
 
 def _read_papers_table(table: str) -> Experiment:

@@ -15,6 +15,8 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
 from harness.planning.site import read_site
+from harness.study.job import open_job
+from harness.study.study import Study
 from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm
@@ -262,6 +264,19 @@ def test_an_incomplete_table_without_runs_is_printed_instead_of_submitted(
 ) -> None:
     assert (main(["run", "table10", "--profile=imagenet", "--submit"]), queued.exists()) == (2, False)
     assert mentions(capsys.readouterr().out, "harness prepare")
+
+
+@pytest.mark.slow
+def test_jobs_with_the_same_short_name_keep_their_own_names(queued: Path) -> None:
+    names = []
+    for values in ("0.9", "0.5", "0.9", "0.5"):
+        assert main(["sweep", "byol", "--grid", f"tau={values}", "--submit"]) == 0
+        arguments, _ = json.loads(queued.read_text())
+        with open_job(Path(arguments[-1])) as job:
+            (experiment,) = Study(job.request).experiments
+        assert experiment.grid == Study(experiment.name).experiments[0].grid == {"objective.tau_base": [float(values)]}
+        names.append(experiment.name)
+    assert names[:2] == names[2:]
 
 
 def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:

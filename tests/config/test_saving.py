@@ -83,10 +83,10 @@ def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixtu
 
 
 def test_a_definition_is_backed_up_only_if_it_changes() -> None:
-    declare([*SWEEP, "--method", "one/loss.py"])
+    declare([*SWEEP, "--method", "one/loss.py", "--name", "mine"])
     before = run_keys("mine")
     Path("one").rename("moved")
-    declare([*SWEEP, "--method", "moved/loss.py"])
+    declare([*SWEEP, "--method", "moved/loss.py", "--name", "mine"])
     assert list_earlier("mine") == []
     declare(["sweep", "mine", "--method", "other/loss.py"])
     assert list_earlier("mine") == ["earlier-1.yaml"]
@@ -103,10 +103,10 @@ def test_a_definition_is_backed_up_only_if_it_changes() -> None:
         pytest.param([f"{TAU}0.9,0.99", "--method", "simclr"], marks=pytest.mark.soak),
     ],
 )
-def test_more_values_extend_a_sweep(options: list[str]) -> None:
+def test_more_values_extend_a_sweep_that_is_named(options: list[str]) -> None:
     declare([*SWEEP, f"{TAU}0.9,0.99"])
     before = run_keys("mine-tau_base")
-    declare([*SWEEP, *options])
+    declare(["sweep", "mine-tau_base", *options])
     assert saved_names() == ["mine-tau_base"]
     assert run_keys("mine-tau_base") > before
 

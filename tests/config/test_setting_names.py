@@ -293,7 +293,7 @@ def test_short_names_mean_the_evaluation_for_the_command_evaluate(capsys: pytest
     torch.save(ResNet("resnet_tiny", 1, "batch").state_dict(), "encoder.pt")
     assert main(["plan", "--encoder", "encoder.pt", "--set", "evaluate.epochs=3", "--json"]) == 0
     (run,) = json.loads(capsys.readouterr().out)["runs"]
-    assert main(["eval", "encoder.pt", "--epochs", "3", "--dry-run"]) == 0
+    assert main(["eval", "encoder.pt", "--epochs", "3", "--dry-run", "--runs"]) == 0
     assert run["key"] in capsys.readouterr().out
 
 

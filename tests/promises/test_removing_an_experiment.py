@@ -39,7 +39,7 @@ def test_only_what_no_other_experiment_uses_is_removed(workspace: Workspace) -> 
     assert mentions(workspace.do("rm small --yes").output, f"`harness clean {unused}`", "large")
     assert runs - list_runs(workspace) == own
     assert workspace.show("large").numbers == before
-    assert [path.name for path in workspace.home.glob("experiments/*/")] == ["large"]
+    assert [path.name for path in workspace.home.glob("experiments/[!.]*/")] == ["large"]
     assert mentions(workspace.do("clean small --yes", code=2).warnings, "small")
 
 

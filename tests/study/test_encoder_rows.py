@@ -198,7 +198,7 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     (caption,) = (line for line in capfd.readouterr().out.splitlines() if line.startswith("**"))
     assert mentions(caption, "CIFAR-10")
     assert main(["plan", "3", "--encoder", "mine"]) == 0
-    assert mentions(capfd.readouterr().out.splitlines()[-1], "laptop", "--profile imagenet")
+    assert any(mentions(line, "laptop", "--profile imagenet") for line in capfd.readouterr().out.splitlines())
 
 
 @pytest.mark.slow

@@ -70,7 +70,8 @@ def test_selected_cells_do_not_limit_the_report(
         write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
     sweeping(lambda: pytest.fail("a run was started"))
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
-    assert mentions(capsys.readouterr().out.splitlines()[0], 2), "the number of finished runs"
+    lines = capsys.readouterr().out.splitlines()
+    assert any(mentions(line, 2, "runs") for line in lines), "the number of finished runs"
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.details.csv").open() as file:
         ours = {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}
     assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
@@ -95,7 +96,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
         assert mentions(capsys.readouterr().err, "linear", "table5b:byol", 0, "--redo-changed")
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
     assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
-    assert mentions(capsys.readouterr().out.splitlines()[0], "linear", "table5b:byol", 0)
+    assert any(mentions(line, "linear", "table5b:byol", 0) for line in capsys.readouterr().out.splitlines())
     runs = RunsFolder(tmp_path / "runs")
     keys = runs.keys()
     states = {}

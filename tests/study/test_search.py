@@ -228,10 +228,10 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     assert {spec.optimizer.name for spec in specs} == {"sgd"}
 
 
-def test_a_repeated_search_with_other_values_keeps_its_name(executed: list[tuple[str, int]]) -> None:
+def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[str, int]]) -> None:
     command, name = ["search", "byol_r50_300ep", "--seeds", "1"], "byol_r50_300ep-base_lr-search"
     assert main([*command, *OVER[:2], "--trials", "3"]) == 0
-    assert main([*command, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
+    assert main(["search", name, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
     assert executed == [(name, 3), (f"{name}-best", 1), (name, 2), (f"{name}-best", 1)]
     winner, _untrained = expand_table(f"{name}-best", "laptop").replicates
     assert winner.pretraining.optimizer.base_lr >= 1
@@ -269,7 +269,7 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
     assert main(["search", *arguments]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, *names)
-    assert sorted(path.name for path in (tmp_path / "experiments").iterdir()) == ["known", "listed"]
+    assert sorted(path.name for path in (tmp_path / "experiments").glob("[!.]*")) == ["known", "listed"]
 
 
 @pytest.mark.slow

@@ -151,7 +151,8 @@ def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
     study = Study("slow.yaml", name="slow")
     planned = study.plan().notes[0]
     noted = " ".join(study.report().tables["slow"].layout.notes)
-    assert mentions(planned, "optimizer.base_lr", 0.05, "imagenet", "digits")
+    assert mentions(planned, "optimizer.base_lr", 0.05)
+    assert any(mentions(line, "digits*") for line in study.summarize(study.plan()))
     assert ("crop_scale" in planned, "crop_scale" in noted) == (False, True)
 
 

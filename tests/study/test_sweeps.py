@@ -97,7 +97,7 @@ def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
     """Check that a recipe can be used again after a sweep without a name and without varied settings."""
     for options in ([], ["--data", "digits"], GRID[:2]):
         declare(["sweep", "byol_r50_300ep", *options])
-    names = {path.name for path in (tmp_path / "experiments").iterdir()}
+    names = {path.name for path in (tmp_path / "experiments").glob("[!.]*")}
     assert names == {f"byol_r50_300ep-{end}" for end in ("run", "digits", "tau_base")}
 
 
