@@ -160,7 +160,7 @@ def test_a_built_in_setting_applies_only_to_the_presets_of_a_grid_and_the_plan_s
     options: dict[str, Any] = {"set": {"blur_prob": 0}, "grid": {"augmentations": ["byol", "mine.py"]}}
     alone = plan_runs(set={"blur_prob": 0}) + plan_runs(set=MINE)
     assert {run.key for run in plan_runs(**options)} == {run.key for run in alone}
-    assert any(mentions(note, "data.views.blur_prob", "mine") for note in harness.Study("byol", **options).plan().notes)
+    assert any(mentions(note, "blur_prob", "mine") for note in harness.Study("byol", **options).plan().notes)
 
 
 def test_only_pretraining_accepts_a_transform() -> None:

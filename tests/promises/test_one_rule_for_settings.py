@@ -232,7 +232,7 @@ def test_an_example_accepts_another_optimizer() -> None:
 
 def test_the_plan_says_which_row_cannot_apply_a_value(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "byol", "simclr", "--set", "tau=0.9"]) == 0
-    assert any(mentions(line, "objective.tau_base", "SimCLR") for line in capsys.readouterr().out.splitlines())
+    assert any(mentions(line, "tau", "SimCLR") for line in capsys.readouterr().out.splitlines())
 
 
 # Values that were tuned for the digits

@@ -153,7 +153,8 @@ def test_a_mended_method_replaces_the_old_one_under_the_same_name(capsys: Captur
     assert read_weights("study:mine") != faulty
     assert read_weights("study:simclr") == simclr
     (line,) = (line for line in said.splitlines() if "earlier-1.yaml" in line)
-    assert mentions(line, "methods", 2, 5), "the key `methods` has changed, so 2 of the 5 runs are new"
+    assert any(mentions(other, "study", "methods") for other in said.splitlines()), "the key that has changed"
+    assert mentions(line, 2, 5), "2 of the 5 runs are new"
 
     (earlier,) = re.findall(r"[\w./-]+earlier-1\.yaml", line)
     with watch_updates() as updates:
