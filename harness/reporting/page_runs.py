@@ -7,7 +7,7 @@ import math
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
 from typing import Any
@@ -174,7 +174,7 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
         return None
     record = results.record(key)
     if record and state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
-        diagnosis = replace(diagnosis, state="collapsed" if record.flags["collapsed"] else "learning")
+        diagnosis = diagnosis.judge(record.flags["collapsed"])
 
     changes = {}
     for metric, (heading, number_format) in SHOWN_METRICS.items():

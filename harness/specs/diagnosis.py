@@ -1,4 +1,4 @@
-"""Detect from a pretraining run's metrics whether it is learning, has collapsed or has diverged.
+"""Detect from a pretraining run's metrics whether it is learning, or has degraded, collapsed or diverged.
 
 No labels are needed. `spread` is the output standard deviation (as in SimSiam), normalised so that 1 is healthy.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Literal
 
@@ -15,8 +15,9 @@ COLLAPSED_BELOW_SPREAD = 0.2
 COLLAPSED_BELOW_RANK = 1.5
 LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
 NEAR_COLLAPSE = 2  # warn if the output std or the effective rank is below this multiple of its collapse threshold
+DEGRADED_POINTS = 5.0  # a run has degraded if its kNN accuracy has lost this much, or half of its initial value
 
-LearningState = Literal["starting", "learning", "collapsed", "diverged"]
+LearningState = Literal["starting", "learning", "degraded", "collapsed", "diverged"]
 
 
 @dataclass(frozen=True)
@@ -39,9 +40,23 @@ class Diagnosis:
 
     @property
     def verdict(self) -> str:
-        """Return the state with any warning signs, since `learning` only rules out collapse and divergence."""
-        doubts = " and ".join(self._describe_doubts()) if self.state == "learning" else ""
-        return f"{self.state}, but {doubts}" if doubts else self.state
+        """Return the state with any warning signs, since `learning` only rules out the worst."""
+        doubts = " and ".join(self._describe_doubts())
+        if self.state == "degraded":
+            return f"degraded ({doubts})"
+        return f"learning, but {doubts}" if doubts and self.state == "learning" else self.state
+
+    @property
+    def is_warning(self) -> bool:
+        return self.verdict not in ("starting", "learning")
+
+    def judge(self, has_collapsed: bool) -> Diagnosis:
+        """Return the diagnosis of a run that is past its start."""
+        if has_collapsed:
+            return replace(self, state="collapsed")
+        knn, initial = self.knn, self.initial_knn
+        has_degraded = knn is not None and initial and initial - knn >= min(DEGRADED_POINTS, initial / 2)
+        return replace(self, state="degraded" if has_degraded else "learning")
 
     def _describe_doubts(self) -> Iterator[str]:
         if self.knn is not None and self.initial_knn is not None:
@@ -91,20 +106,17 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
     spreads = list_values(reports, "spread")
     ranks = list_values(reports, "effective_rank")
     accuracies = list_values(reports, "knn_valid")
-    state: LearningState
-    if run_state == "diverged":
-        state = "diverged"
-    elif not losses:
-        return None
-    elif run_state != "done" and (len(spreads or losses) < LAST_REPORTS or _is_spread_rising(spreads)):
-        state = "starting"
-    elif spreads and ranks and is_collapsed(spreads, ranks):
-        state = "collapsed"
-    else:
-        state = "learning"
     # the report before the first step is the only one without a loss
     initial_knn = reports[0].get("pretrain.knn_valid") if reports and "pretrain.loss" not in reports[0] else None
-    return Diagnosis(state, _last(spreads), _last(ranks), _last(accuracies), initial_knn, max(spreads, default=None))
+    highest = max(spreads, default=None)
+    starting = Diagnosis("starting", _last(spreads), _last(ranks), _last(accuracies), initial_knn, highest)
+    if run_state == "diverged":
+        return replace(starting, state="diverged")
+    if not losses:
+        return None
+    if run_state != "done" and (len(spreads or losses) < LAST_REPORTS or _is_spread_rising(spreads)):
+        return starting
+    return starting.judge(bool(spreads and ranks) and is_collapsed(spreads, ranks))
 
 
 def _last(values: Sequence[float]) -> float | None:

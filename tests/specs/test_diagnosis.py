@@ -53,7 +53,9 @@ def vary(metric: str, *values: float) -> list[dict[str, float]]:
 @pytest.mark.parametrize(
     ("reports", "state", "warning"),
     [
-        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 92.1)], "learning", ["5.3"]),
+        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 92.1)], "degraded", ["5.3"]),
+        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 96.1)], "learning", ["1.3"]),
+        ([{"pretrain.knn_valid": 3.0}, *vary("knn_valid", 2, 0.1)], "degraded", ["2.9"]),
         ([{"pretrain.knn_valid": 90.0}, *vary("knn_valid", 80, 90)], "learning", None),
         (vary("knn_valid", 97.4, 92.1), "learning", None),  # the start was not measured
         (vary("spread", 0.88, 0.5, 0.26), "learning", ["0.88"]),
