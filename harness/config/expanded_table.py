@@ -267,6 +267,11 @@ class ExpandedTable:
         """Return whether some cells compete on the validation split: the values of a grid, or snapshots of a run."""
         return bool(self.experiment.varied or self.snapshot_groups)
 
+    @property
+    def shows_all_test_results(self) -> bool:
+        test = self.experiment.display.test
+        return test == "all" or (test != "none" and not self.has_rivals)
+
     def group_rivals(self) -> list[list[str]]:
         """Return the groups of cells in which only the cell with the best validation score shows its test result."""
         snapshots = set().union(*self.snapshot_groups)

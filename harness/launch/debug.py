@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 from bdb import BdbQuit
@@ -57,7 +58,8 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
             if run is None:  # all remaining runs are waiting for another command
                 time.sleep(POLL_INTERVAL_S)
             elif group := queue.take(run):
-                say(f"running: {', '.join(map(run_title, group))}")
+                if sys.stdout.isatty():  # in place of the live display
+                    say(f"running: {', '.join(map(run_title, group))}")
                 own = resources[run.key]
                 own_context = replace(context, threads=own.cpus, recomputes=own.recomputes, compiles=own.compiles)
                 _execute_group(group, own_context, queue, stop)

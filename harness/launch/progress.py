@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import threading
 import time
 from collections import deque
@@ -19,18 +18,20 @@ from harness.core.errors import describe_error
 from harness.core.text import Say, escape_controls, format_duration, format_time_left
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.launch.queue import RunQueue
-from harness.planning.plan import ENDED_STATUSES, NeededRun, name_runs, run_title
+from harness.planning.plan import ENDED_STATUSES, NeededRun, Plan, name_runs, run_title
 from harness.specs.diagnosis import Diagnosis
+from harness.specs.kinds import find_metric
+from harness.specs.metrics import is_test_metric
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.records import RunsFolder
+from harness.tracking.results import list_scores
 
 POLL_INTERVAL_S = 1.0
 RUNS_PER_SECOND = 8  # limits reads of progress files, because shared storage is easily overloaded
-# In a log, the interval between summaries is 5 % of the elapsed time, within these limits.
-MIN_SUMMARY_S = 20.0
-MAX_SUMMARY_S = 600.0
-RUNS_IN_SUMMARY = 2
-LOG_COLUMNS = 100
+# A log gets a status line once it has been silent for twice as long as it had run before, within these limits.
+MIN_SILENCE_S = 60.0
+MAX_SILENCE_S = 3600.0
+WARNINGS_IN_STATUS = 3
 # Long titles are shortened, down to MIN_TITLE_COLUMNS, to leave REMARK_COLUMNS for the remark that follows.
 REMARK_COLUMNS = 20
 MIN_TITLE_COLUMNS = 32
@@ -102,6 +103,11 @@ class RunSnapshot:
         return None
 
     @property
+    def warning(self) -> str:
+        """Return what is wrong with the training, or an empty string."""
+        return self.diagnosis.verdict if self.diagnosis and self.diagnosis.is_warning else ""
+
+    @property
     def phase(self) -> str | None:
         """Return the current phase of an evaluation run, such as `features of train: 512 of 2,525 images`."""
         if self.status != "running" or self.progress is None or self.progress.phase is None:
@@ -123,10 +129,10 @@ class RunSnapshot:
                 parts.append(self.diagnosis.describe())
             if self.eta_s is not None:
                 parts.append(format_time_left(self.eta_s))
-        elif self.diagnosis and self.diagnosis.state == "collapsed":
-            parts.append(self.diagnosis.describe())
         elif self.divergence:
             parts.append(self.divergence)
+        elif self.diagnosis and self.warning and self.status == "done":
+            parts.append(self.diagnosis.describe())
         return ", ".join(parts)
 
 
@@ -146,6 +152,19 @@ def read_snapshot(run: NeededRun, runs: RunsFolder) -> RunSnapshot:
     """Return the current progress of a run whose status was just read."""
     progress = read_progress(runs.attempt_folder(run.key))
     return RunSnapshot(run, run.status, progress, _read_divergence(runs, run.key, run.status))
+
+
+def _choose_metrics(plan: Plan) -> dict[str, str]:
+    """Return the metric to print for each evaluation run: the validation score if a table may hide the test score."""
+    metrics: dict[str, str] = {}
+    for expansion in plan.expansions:
+        for replicate in expansion.replicates:
+            for key in replicate.keys[1:]:
+                if key == replicate.evaluation_key and expansion.shows_all_test_results:
+                    metrics.setdefault(key, replicate.test_metric)
+                else:
+                    metrics[key] = replicate.validation_metric
+    return metrics
 
 
 class RemainingTime:
@@ -178,20 +197,27 @@ class RemainingTime:
         return hours_left * (elapsed_s - since_s) / (hours_done - hours_then)
 
 
-def _format_row(snapshot: RunSnapshot, columns: int) -> str:
-    """Format an active run as a row, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
-    loss = ""
-    remark = snapshot.phase or ""
+def _describe_training(snapshot: RunSnapshot) -> tuple[str, str]:
+    """Return the loss of an active run, and its phase or diagnosis; either may be empty."""
     if snapshot.progress is None:
-        remark = "starting"
-    elif snapshot.progress.loss is not None:
-        loss = f"loss {snapshot.progress.loss:.4g}"
+        return "", "starting"
+    loss = "" if snapshot.progress.loss is None else f"loss {snapshot.progress.loss:.4g}"
     if diagnosis := snapshot.diagnosis:
-        remark = diagnosis.verdict if diagnosis.knn is None else f"kNN {diagnosis.knn:.1f}, {diagnosis.verdict}"
+        return loss, diagnosis.verdict if diagnosis.knn is None else f"kNN {diagnosis.knn:.1f}, {diagnosis.verdict}"
+    return loss, snapshot.phase or ""
+
+
+def format_row(snapshot: RunSnapshot, columns: int) -> str:
+    """Format an active run as a row, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`.
+
+    Only a row with a warning may be wider than `columns`; the terminal wraps it.
+    """
+    loss, remark = _describe_training(snapshot)
     numbers = f"{snapshot.fraction_done:4.0%}  {loss:11}"
     room = columns - len(f"{numbers}    {remark[:REMARK_COLUMNS]}")
     title = _shorten_title(snapshot.run, max(room, MIN_TITLE_COLUMNS))
-    return f"{numbers}  {title}  {remark}".rstrip()
+    row = f"{numbers}  {title}  {remark}".rstrip()
+    return row if snapshot.warning or len(row) <= columns else f"{row[: columns - 1]}…"
 
 
 def _shorten_title(run: NeededRun, columns: int) -> str:
@@ -206,8 +232,8 @@ def _shorten_title(run: NeededRun, columns: int) -> str:
 class Progress:
     """A context manager that displays the progress of a queue from a background thread.
 
-    A terminal shows one row per active run, redrawn every second. A log gets one line per finished run and a periodic
-    summary. While runs remain, `on_result` is called periodically if there are new results.
+    A terminal shows one row per active run, redrawn every second. A log gets one line per finished run, and a status
+    line after a long silence. While runs remain, `on_result` is called periodically if there are new results.
     """
 
     def __init__(
@@ -224,8 +250,12 @@ class Progress:
                 self._read(run, run.status)
         hours_done, _ = self._count_hours()
         self._remaining = RemainingTime(hours_done)
-        self._started = self._summarized_at = time.monotonic()
-        self._last_rows: list[str] = []
+        self._remaining_s: float | None = None
+        self._ended_before = len(queue.plan.runs) - len(queue.plan.missing)
+        self._metrics = _choose_metrics(queue.plan)
+        self._started_unix_s = time.time()
+        self._started = self._said_at = time.monotonic()
+        self._last_described: list[RunSnapshot] | None = None
         self._said_ends: set[str] = set()
         self._said_notes: set[str] = set()
         self._has_new_result = False
@@ -241,6 +271,8 @@ class Progress:
         self._closed.set()
         self._thread.join()
         self._say_ends()
+        if self._redraws:
+            self._say(self._summarize())
 
     def _watch(self) -> None:
         live = Live(console=self._console, transient=True)
@@ -249,11 +281,13 @@ class Progress:
                 self._say_ends()
                 running = self._read_running()
                 self._say_notes(running)
-                lines = self._describe(running)
+                self._predict_remaining(running)
+                running.sort(key=lambda snapshot: not snapshot.warning)  # there may be room for only the first runs
                 if self._redraws:
-                    live.update(Text("\n".join(lines)))
+                    rows = [format_row(snapshot, self._console.width) for snapshot in running]
+                    live.update(Text("\n".join([self._summarize(), *rows])))
                 else:
-                    self._summarize(lines)
+                    self.say_status(running)
                 self._pass_on_results()
 
     def _choose_pause_s(self) -> float:
@@ -274,7 +308,7 @@ class Progress:
         return [self._read(run, "running") for run in self._queue.plan.runs if run.key in keys]
 
     def _say_ends(self) -> None:
-        """Print the runs that have ended since the last call; on a terminal, omit the successful runs."""
+        """Print the runs that have ended since the last call; on a terminal, omit those without a problem."""
         for key, status in dict(self._queue.ended).items():
             if key in self._said_ends:
                 continue
@@ -285,13 +319,43 @@ class Progress:
                 self._has_new_result = True
             if snapshot.progress is None and status != "failed" and not snapshot.divergence:  # the run never started
                 continue
-            has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
-            word = "collapsed" if has_collapsed else status
-            if word != "done" or not self._redraws:
-                progress = None if run.only_rescores else snapshot.progress  # would show the original training time
-                spent = f" in {format_duration(progress.spent_s)}" if progress else ""
-                reason = f": {snapshot.divergence}" if snapshot.divergence else ""
-                self._say(f"{word}: {_label_run(run)}{spent}{reason}")
+            if status != "done" or snapshot.warning or not self._redraws:
+                self._say(self._describe_end(snapshot))
+                self._said_at = time.monotonic()
+
+    def _describe_end(self, snapshot: RunSnapshot) -> str:
+        """Return a line such as `[9/17] done: linear table5b (BYOL) seed 0 in 0:15, Top-1 96.2; about 48 s left`."""
+        run = snapshot.run
+        word, remark = snapshot.status, snapshot.divergence or snapshot.warning
+        if remark in ("collapsed", "diverged"):
+            word, remark = remark, ""
+        title = _label_run(run)
+        if snapshot.progress and not run.only_rescores:  # rescoring would show the original training time
+            title += f" in {format_duration(snapshot.progress.spent_s)}"
+        details = ", ".join(filter(None, (title, self._describe_score(snapshot), remark)))
+        ended = self._ended_before + len(self._said_ends)
+        line = f"[{ended}/{len(self._snapshots)}] {word}: {details}"
+        if ended == len(self._snapshots):
+            return f"{line}; {format_duration(time.monotonic() - self._started)} in total"
+        return line if self._remaining_s is None else f"{line}; {format_time_left(self._remaining_s)}"
+
+    def _describe_score(self, snapshot: RunSnapshot) -> str:
+        if snapshot.status != "done":
+            return ""
+        if snapshot.diagnosis and snapshot.diagnosis.knn is not None:
+            return f"validation kNN {snapshot.diagnosis.knn:.1f}"
+        key = snapshot.run.key
+        record = self._queue.runs.read_all([key]).get(key)
+        # shared storage may still show the record of an outdated result
+        if record is None or (record.ended_unix_s or 0.0) < self._started_unix_s:
+            return ""
+        name = self._metrics.get(key, "")
+        score = list_scores(record).get(name)
+        metric = find_metric(name.replace(".valid.", "."))
+        if score is None or metric is None:
+            return ""
+        split = "test" if is_test_metric(name) else "validation"
+        return f"{split} {metric.title} {metric.format_value(score)}"
 
     def _say_notes(self, running: list[RunSnapshot]) -> None:
         """Print each note once, even if several runs report it."""
@@ -313,31 +377,35 @@ class Progress:
                 left += run.cost.device_hours * (1 - fraction)
         return done, left
 
-    def _describe(self, running: list[RunSnapshot]) -> list[str]:
-        """Return a summary line and one row per active run, truncated to the terminal width."""
-        elapsed_s = time.monotonic() - self._started
-        remaining_s = self._remaining.predict_s(*self._count_hours(), elapsed_s)
+    def _predict_remaining(self, running: list[RunSnapshot]) -> None:
+        self._remaining_s = self._remaining.predict_s(*self._count_hours(), time.monotonic() - self._started)
         own_ends_s = [snapshot.eta_s for snapshot in running if snapshot.eta_s is not None]
         if own_ends_s and len(own_ends_s) == len(self._queue.left):  # no run is queued, so use the per-run ETAs
-            remaining_s = max(own_ends_s)
-        statuses = [snapshot.status for snapshot in self._snapshots.values()]
-        summary = f"{count_runs(statuses)} in {format_duration(elapsed_s)}"
-        if remaining_s is not None:
-            summary += f", {format_time_left(remaining_s)}"
-        columns = shutil.get_terminal_size((LOG_COLUMNS, 0)).columns
-        lines = [summary, *(_format_row(snapshot, columns) for snapshot in running)]
-        return [line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines]
+            self._remaining_s = max(own_ends_s)
 
-    def _summarize(self, lines: list[str]) -> None:
+    def _summarize(self) -> str:
+        statuses = [snapshot.status for snapshot in self._snapshots.values()]
+        summary = f"{count_runs(statuses)} in {format_duration(time.monotonic() - self._started)}"
+        if self._remaining_s is not None and self._queue.left:
+            summary += f", {format_time_left(self._remaining_s)}"
+        return summary
+
+    def say_status(self, running: list[RunSnapshot]) -> None:
+        """After a long silence, print one line with the runs that have a warning, or else with the first run."""
         now = time.monotonic()
-        interval_s = min(max(MIN_SUMMARY_S, (now - self._started) / 20), MAX_SUMMARY_S)
-        if now - self._summarized_at < interval_s:
+        silence_s = min(max(MIN_SILENCE_S, 2 * (self._said_at - self._started)), MAX_SILENCE_S)
+        if now - self._said_at < silence_s or running == self._last_described:  # a run may be paused in pdb
             return
-        self._summarized_at = now
-        if lines[1:] != self._last_rows:  # stay silent while a run is paused in pdb
-            self._last_rows = lines[1:]
-            for line in lines[: 1 + RUNS_IN_SUMMARY]:
-                self._say(line)
+        self._said_at = now
+        self._last_described = running
+        shown = [snapshot for snapshot in running[:WARNINGS_IN_STATUS] if snapshot.warning] or running[:1]
+        parts = [self._summarize()]
+        for snapshot in shown:
+            details = filter(None, (_label_run(snapshot.run), *_describe_training(snapshot)))
+            parts.append(f"{snapshot.fraction_done:.0%} of {', '.join(details)}")
+        if others := len(running) - len(shown):
+            parts.append(f"{others} more running")
+        self._say("; ".join(parts))
 
     def _pass_on_results(self) -> None:
         began = time.monotonic()

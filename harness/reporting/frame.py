@@ -211,7 +211,7 @@ def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]
     experiment = expansion.experiment
     if experiment.display.test == "none":
         return set(expansion.cells)
-    if experiment.display.test == "all" or not expansion.has_rivals:
+    if expansion.shows_all_test_results:
         return set()
     scores = score_cells(expansion, frame)
     hidden = set()

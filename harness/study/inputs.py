@@ -226,7 +226,7 @@ def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dat
     is_folder = os.path.isdir(source)
     name = source.removeprefix(DATASET_PREFIX)
     if not is_folder and find_dataset(name):
-        prepare_command.generate_missing_datasets([name], directory, say)
+        prepare_command.generate_missing_datasets([name], directory)
         return open_dataset(name, directory)
     options = prepare_command.PrepareOptions(
         imagefolder=Path(source) if is_folder else None,

@@ -279,8 +279,7 @@ def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:
     if report.lines[-1]:
         report.lines.append("")
     report.lines += render_markdown(table).split("\n")
-    if summary := [*table.conclusions.values(), *compare_collapses(table)]:
-        report.lines += [*summary, ""]
+    report.lines += [*table.conclusions.values(), *compare_collapses(table)]
 
 
 def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:

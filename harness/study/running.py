@@ -13,7 +13,7 @@ from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.core.paths import display_path
-from harness.core.text import Say, format_duration, print_notice
+from harness.core.text import Say, print_notice
 from harness.launch.driver import Outcome
 from harness.launch.progress import describe_notes
 from harness.planning.estimate import (
@@ -86,7 +86,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     warn_of_outdated_runs(plan.runs)
     if plan.missing:
         _announce(plan, site, say)
-    ready = ensure_datasets(plan, site, say)
+    ready = ensure_datasets(plan, site)
     runnable = {run.key for run in ready.runs}
     problems = [f"{run_title(run)} is missing its dataset" for run in plan.missing if run.key not in runnable]
     problems += [f"{run_title(run)} has an unreadable record" for run in plan.runs if run.status == "unreadable"]
@@ -103,7 +103,6 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     suggest_bfloat16(ready, site, say)
     rewrite = partial(_rewrite_tables, selection, site, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray
-    started = time.monotonic()
     outcome = execute(ready, site, say, rewrite)
     done = [run for run in ready.missing if outcome.statuses.get(run.key) == "done"]
     for run in wait_for_records(done, site):
@@ -114,7 +113,6 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     failures = [] if rescued else describe_failures(ready, outcome, records, site)
     for line in (*failures, *describe_run_notes(ready, records)):
         print_notice(line)
-    say(f"the runs took {format_duration(time.monotonic() - started)}")
     if rescued:  # this job has skipped the runs that depend on them, and the other job may have ended
         say(f"another command has finished runs that had failed here: {name_runs(rescued)}")
         return execute_missing(plan_runs(plan.expansions, profile, site), selection, site, say, debug=debug)

@@ -94,7 +94,7 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
 
 def _execute_short_runs(plan: Plan, runs: FullRuns, site: Site, say: Say) -> tuple[list[str], ClusterGpus]:
     """Launch the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
-    ready = ensure_datasets(plan, site, say)
+    ready = ensure_datasets(plan, site)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
     problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:

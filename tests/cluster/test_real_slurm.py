@@ -119,7 +119,7 @@ def check_whole_table(log: str) -> None:
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
     layout = read_table_layout("5b", declared_cell_ids("5b"))
     collapsed = [cell for cell, numbers in layout.paper.items() if numbers["linear_imagenet.top1"].mean < 1]
-    assert mentions(log.splitlines()[-4], *(layout.cell_names()[cell] for cell in collapsed)), log
+    assert mentions(log.splitlines()[-3], *(layout.cell_names()[cell] for cell in collapsed)), log
 
 
 def list_script_lines(log: str, *names: str) -> list[str]:

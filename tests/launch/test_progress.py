@@ -5,27 +5,33 @@ from __future__ import annotations
 import json
 import re
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from harness.config.expanded_table import ExpandedTable
-from harness.execution.progress_file import RunProgress, read_progress
+from harness.execution.progress_file import PhaseProgress, RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.launch import progress
-from harness.launch.progress import Progress, RemainingTime, RunSnapshot, count_runs
+from harness.launch.progress import MAX_SILENCE_S, Progress, RemainingTime, RunSnapshot, count_runs, format_row
 from harness.launch.queue import RunQueue
 from harness.planning.plan import Plan, run_title
 from harness.specs.diagnosis import Diagnosis
+from harness.study.study import Study
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder
 from harness.training.loop import TrainingProgress
 from tests.support.messages import mentions
 
 Planning = Callable[..., Plan]
+DOUBTFUL = Diagnosis("degraded", spread=0.3, effective_rank=2.0, knn=10.0, initial_knn=50.0, highest_spread=0.9)
 
 
 def seen(done: int, total: int, rate: float) -> RunProgress:
@@ -41,7 +47,7 @@ def queue(planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, monkeyp
     monkeypatch.setattr(progress, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(progress, "RUNS_PER_SECOND", 1000)
     monkeypatch.setattr(progress, "MIN_PAUSE_S", 0.0)
-    monkeypatch.setattr(progress, "MAX_SUMMARY_S", 0.0)
+    monkeypatch.setattr(progress, "MAX_SILENCE_S", 0.0)
     return RunQueue(planned(two_cells), runs)
 
 
@@ -94,36 +100,81 @@ def test_diverged_and_stopped_runs_count_as_finished() -> None:
 
 
 @pytest.mark.parametrize("columns", [60, 100])
-def test_every_line_fits_the_terminal(
-    queue: RunQueue, hold: Callable[[str], Attempt], columns: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("COLUMNS", str(columns))
-    doubtful = Diagnosis("learning", spread=0.3, effective_rank=2.0, knn=10.0, initial_knn=50.0, highest_spread=0.9)
-    begin(queue, 0, hold, replace(seen(100, 400, 2.0), diagnosis=doubtful))
-    said = SimpleQueue[str]()
-    with Progress(queue, said.put):
-        summary = said.get()
-        row = said.get()
-    assert count_runs(["missing"] * 5) in summary
+def test_a_row_fits_the_terminal_unless_it_has_a_warning(queue: RunQueue, columns: int) -> None:
+    run = queue.plan.runs[0]
+    phase = PhaseProgress("features of the training images with all their augmentations", 512, 2525)
+    row = format_row(RunSnapshot(run, "running", replace(seen(100, 400, 2.0), phase=phase)), columns)
     assert mentions(row, "25%", 1.25)
     assert len(row) == columns
+    row = format_row(RunSnapshot(run, "running", replace(seen(100, 400, 2.0), diagnosis=DOUBTFUL)), columns)
+    assert row.endswith(DOUBTFUL.verdict)
 
 
-def test_a_long_title_keeps_the_end_in_which_runs_differ(
-    queue: RunQueue, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("COLUMNS", "80")
-    name = "BYOL, base learning rate 0.2, weight decay 1e-06, τ base 0.99"
-    plan = replace(queue.plan, runs=(replace(queue.plan.runs[0], row_name=name),))
-    sweep = RunQueue(plan, queue.runs)
-    begin(sweep, 0, hold, replace(seen(100, 400, 2.0), diagnosis=Diagnosis("learning")))
-    said = SimpleQueue[str]()
-    with Progress(sweep, said.put):
-        _ = said.get()
-        row = said.get()
+def test_a_long_title_keeps_the_end_in_which_runs_differ(queue: RunQueue) -> None:
+    run = replace(queue.plan.runs[0], row_name="BYOL, base learning rate 0.2, weight decay 1e-06, τ base 0.99")
+    row = format_row(RunSnapshot(run, "running", replace(seen(100, 400, 2.0), diagnosis=Diagnosis("learning"))), 80)
     assert mentions(row, "τ base 0.99")
     assert row.endswith(Diagnosis("learning").verdict)
     assert len(row) == 80
+
+
+def test_a_status_is_one_line_that_prefers_runs_with_a_warning(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
+    begin(queue, 0, hold, replace(seen(200, 400, 2.0), diagnosis=Diagnosis("learning")))
+    begin(queue, 1, hold, replace(seen(100, 400, 2.0), diagnosis=DOUBTFUL))
+    said = SimpleQueue[str]()
+    with Progress(queue, said.put):
+        status = said.get()
+    assert said.empty()
+    assert count_runs(["missing"] * 5) in status
+    assert mentions(status, "25%", 1.25, run_title(queue.plan.runs[1]))
+    assert DOUBTFUL.verdict in status
+
+
+def test_status_lines_become_rarer(queue: RunQueue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "MAX_SILENCE_S", MAX_SILENCE_S)
+    clock = SimpleNamespace(monotonic=lambda: 0.0, time=lambda: 0.0)
+    monkeypatch.setattr(progress, "time", clock)
+    minutes = list[float]()
+    display = Progress(queue, lambda _: minutes.append(clock.monotonic() / 60))
+    for minute in range(150):
+        clock.monotonic = partial(float, 60 * minute)
+        display.say_status([RunSnapshot(queue.plan.runs[0], "running", seen(minute, 400, 1.0))])
+    assert minutes == [1, 3, 9, 27, 81, 141]
+
+
+@pytest.mark.parametrize(
+    ("options", "shown", "hidden"),
+    [
+        ({}, 71.2, 83.4),
+        ({"grid": {"tau": [0.5, 0.9]}, "test": "all"}, 71.2, 83.4),
+        ({"grid": {"tau": [0.5, 0.9]}}, 83.4, 71.2),
+        ({"grid": {"tau": [0.5, 0.9]}, "cell": "*0.5"}, 83.4, 71.2),
+        ({"over": {"tau": [0.5, 0.9]}}, 83.4, 71.2),
+    ],
+)
+def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
+    options: dict[str, Any],
+    shown: float,
+    hidden: float,
+    planned: Planning,
+    runs: RunsFolder,
+    hold: Callable[[str], Attempt],
+) -> None:
+    (expansion,) = Study("byol", **options).selection.requested
+    replicate = expansion.replicates[0]
+    queue = RunQueue(planned(expansion), runs)
+    run = queue.left[replicate.evaluation_key]
+    attempt = hold(run.key)
+    (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen(400, 400, 1.0))))
+    choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [83.4]}
+    said = list[str]()
+    with Progress(queue, said.append):
+        scored = replace(attempt.record, results={replicate.test_metric: 71.2}, selection=choice)
+        attempt.end(scored.with_end("done", time.time()))
+        queue.end(run, "done")
+    (line,) = said
+    assert mentions(line, shown)
+    assert not mentions(line, hidden)
 
 
 def test_a_note_of_several_runs_is_said_once_while_they_run(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
@@ -131,19 +182,22 @@ def test_a_note_of_several_runs_is_said_once_while_they_run(queue: RunQueue, hol
         begin(queue, place, hold, replace(seen(1, 400, 1.0), notes=("not compiled",)))
     said = SimpleQueue[str]()
     with Progress(queue, said.put):
-        lines = [said.get() for _ in range(4)]  # the note, a summary and two rows
+        lines = [said.get() for _ in range(2)]  # the note and a status line
         queue.end(queue.plan.runs[0], "done")
-        lines += [said.get() for _ in range(3)]
+        lines += [said.get() for _ in range(2)]  # the end and a status line
     (note,) = (line for line in lines if "not compiled" in line)
     assert all(run_title(run) in note for run in queue.plan.runs[:2])
 
 
-def test_a_collapse_is_named_when_its_run_ends(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
-    begin(queue, 0, hold, replace(seen(400, 400, 1.0), diagnosis=Diagnosis("collapsed")))
+@pytest.mark.parametrize("diagnosis", [Diagnosis("collapsed"), DOUBTFUL])
+def test_a_warning_is_repeated_when_its_run_ends(
+    diagnosis: Diagnosis, queue: RunQueue, hold: Callable[[str], Attempt]
+) -> None:
+    begin(queue, 0, hold, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
     said = list[str]()
     with Progress(queue, said.append):
         queue.end(queue.plan.runs[0], "done")
-    assert any(mentions(line, "collapsed", run_title(queue.plan.runs[0]), "1:05") for line in said)
+    assert any(mentions(line, diagnosis.verdict, run_title(queue.plan.runs[0]), "1:05") for line in said)
 
 
 def test_a_divergence_names_its_nodes_and_how_to_repeat_it(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
@@ -169,3 +223,21 @@ def test_a_table_that_cannot_be_written_ends_no_run(queue: RunQueue) -> None:
             queue.end(run, "done")
             calls.acquire()
     assert sum("the disk is full" in line for line in said) == 1
+
+
+def test_a_terminal_keeps_only_the_warnings_and_the_summary(
+    queue: RunQueue, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FORCE_COLOR", "1")  # rich then takes the output for a terminal
+    for place, diagnosis in enumerate((Diagnosis("learning"), DOUBTFUL)):
+        begin(queue, place, hold, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
+    drawn = threading.Event()
+    monkeypatch.setattr("rich.live.Live.update", lambda *_: drawn.set())
+    said = list[str]()
+    with Progress(queue, said.append):
+        drawn.wait()
+        for run in queue.plan.runs[:2]:
+            queue.end(run, "done")
+    warning, summary = said
+    assert DOUBTFUL.verdict in warning
+    assert count_runs(["done"] * 2 + ["missing"] * 3) in summary

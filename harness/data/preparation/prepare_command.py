@@ -127,11 +127,11 @@ def prepare_with_progress(
     return name
 
 
-def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -> None:
-    """Generate the missing datasets that need no source files."""
+def generate_missing_datasets(names: Iterable[str], directory: Path) -> None:
+    """Generate the missing datasets that need no source files. This takes seconds, so it prints nothing."""
     for name in sorted(filter(is_generated, names)):
         if not _is_prepared(name, directory):
-            run_prepare_command(name, PrepareOptions(), directory, say)
+            run_prepare_command(name, PrepareOptions(), directory, lambda _: None)
 
 
 def _is_prepared(name: str, directory: Path) -> bool:

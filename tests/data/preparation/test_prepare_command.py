@@ -112,13 +112,13 @@ def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
 
 @pytest.mark.slow
 def test_a_sweep_generates_only_synthetic_datasets(here: Site) -> None:
-    generate_missing_datasets({"flowers", "flowers-synthetic"}, here.data, lambda _: None)
+    generate_missing_datasets({"flowers", "flowers-synthetic"}, here.data)
     assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-synthetic"]
 
 
 @pytest.mark.slow
 def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> None:
-    generate_missing_datasets({"digits"}, here.data, lambda _: None)
+    generate_missing_datasets({"digits"}, here.data)
     require_image_lists({("digits", "train"), ("digits", "balanced-10")}, here.data)
     with raises_naming(ConfigError, "harness prepare digits --list simclr-1=FILE"):
         require_image_lists({("digits", "simclr-1"), ("digits", "train")}, here.data)
