@@ -28,7 +28,7 @@ from harness.tracking.results import list_scores
 
 POLL_INTERVAL_S = 1.0
 RUNS_PER_SECOND = 8  # limits reads of progress files, because shared storage is easily overloaded
-# A log gets a status line once it has been silent for twice as long as it had run before, within these limits.
+# A log gets a status line once it has been silent three times as long as it had run before, within these limits.
 MIN_SILENCE_S = 60.0
 MAX_SILENCE_S = 3600.0
 WARNINGS_IN_STATUS = 3
@@ -393,7 +393,7 @@ class Progress:
     def say_status(self, running: list[RunSnapshot]) -> None:
         """After a long silence, print one line with the runs that have a warning, or else with the first run."""
         now = time.monotonic()
-        silence_s = min(max(MIN_SILENCE_S, 2 * (self._said_at - self._started)), MAX_SILENCE_S)
+        silence_s = min(max(MIN_SILENCE_S, 3 * (self._said_at - self._started)), MAX_SILENCE_S)
         if now - self._said_at < silence_s or running == self._last_described:  # a run may be paused in pdb
             return
         self._said_at = now

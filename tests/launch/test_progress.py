@@ -139,7 +139,7 @@ def test_status_lines_become_rarer(queue: RunQueue, monkeypatch: pytest.MonkeyPa
     for minute in range(150):
         clock.monotonic = partial(float, 60 * minute)
         display.say_status([RunSnapshot(queue.plan.runs[0], "running", seen(minute, 400, 1.0))])
-    assert minutes == [1, 3, 9, 27, 81, 141]
+    assert minutes == [1, 4, 16, 64, 124]
 
 
 @pytest.mark.parametrize(
