@@ -49,11 +49,15 @@ def summarize_experiments(expansions: Sequence[ExpandedTable], states: Mapping[s
 
     custom = [f"{one.name} ({states[one.name]})" for one in expansions if one.name in states]
     built_in = [one.name for one in expansions if one.name not in states]
-    seeds = max(len({one.seed for one in expansion.replicates}) for expansion in expansions)
+    seeds = max(map(_count_seeds, expansions))
     heading = f"experiment: {', '.join(filter(None, (*custom, _list_names(built_in))))}, {pluralize(seeds, 'seed')}"
     if any(PROFILE_MARK in line for line in lines):
         heading += f"; {PROFILE_MARK} marks what the {expansions[0].profile} profile chose"
     return [heading, *lines]
+
+
+def _count_seeds(expansion: ExpandedTable) -> int:
+    return len({replicate.seed for replicate in expansion.replicates})
 
 
 def _read_cell(expansion: ExpandedTable, replicate: CellReplicate) -> _Cell:
@@ -85,8 +89,9 @@ def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iter
     hidden = {_DATASET, *_list_swept(trained)}
     settings = [name for name in dict.fromkeys((*_SCALE, *_OPTIMIZER, *_LOSS, *fixed)) if name not in hidden]
     texts = {method: _assign(own, settings, words) for method, own in methods.items()}
-    first, *others = texts.values()
-    shared = {name: text for name, text in first.items() if all(other.get(name) == text for other in others)}
+    shared, *others = texts.values()
+    for other in others:
+        shared = {name: text for name, text in shared.items() if other.get(name) == text}
     of_optimizer = [text for name, text in shared.items() if name in _OPTIMIZER]
     of_model = [text for name, text in shared.items() if name not in _OPTIMIZER]
     yield from (f"  {' '.join(line)}" for line in (of_model, of_optimizer) if line)
@@ -112,7 +117,8 @@ def _describe_evaluation(cells: Sequence[_Cell], words: Mapping[str, str]) -> It
     imported = [cell.method for cell in evaluated if cell.expansion.declared[cell.replicate.cell].imported]
     if imported:
         yield f"encoders: {_list_names(imported)}"
-    titles = [config.title for cell in evaluated if (config := cell.replicate.evaluation_config)]
+    configs = [cell.replicate.evaluation_config for cell in evaluated]
+    titles = [config.title for config in configs if config]
     line = f"evaluate: {_list_names(titles)} on {_list_datasets(evaluated, EVALUATION_PREFIX + _DATASET)}"
     fixed = [name for name in _list_fixed(evaluated) if name.startswith(EVALUATION_PREFIX)]
     if texts := _assign(evaluated, fixed, words):
