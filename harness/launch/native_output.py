@@ -26,6 +26,10 @@ SHOWN_COLUMNS = 300
 # In faulthandler's traceback: the stacks of other threads, and all but three frames of the thread that has crashed.
 OTHER_THREADS = re.compile(r"^Thread 0x.*\n(  .*\n)*", re.MULTILINE)
 OUTER_FRAMES = re.compile(r"^Current thread 0x.*\n((?:  .*\n){0,3})(  .*\n)*", re.MULTILINE)
+# Ray Train's traceback of an exception, whose message the failure already has
+TRAIN_TRACEBACK = re.compile(
+    r"^Error in training function:\n(Traceback.*\n( .*\n)*.*\n(\n.*exception.*\n\n)?)+", re.MULTILINE
+)
 # C++ stack frames, Ray's remarks on a crash, and the lines of a healthy run
 IRRELEVANT = re.compile(r"^\s*(@ |frame #|\*\*\* SIG|Extension modules|\[Gloo\]|:\w+:|$)|logging\.cc|NCCL INFO")
 
@@ -78,7 +82,8 @@ def name_crash(error: str, outputs: Mapping[int, str]) -> str:
 def list_relevant_lines(outputs: Mapping[int, str]) -> list[str]:
     """Return the last lines that may explain a failure, from a rank that has timed out or crashed if there is one."""
     for rank in sorted(outputs, key=lambda rank: (NCCL_TIMEOUT not in outputs[rank], CRASH not in outputs[rank], rank)):
-        text = OUTER_FRAMES.sub(r"\1", OTHER_THREADS.sub("", outputs[rank]))
+        text = TRAIN_TRACEBACK.sub("", outputs[rank])
+        text = OUTER_FRAMES.sub(r"\1", OTHER_THREADS.sub("", text))
         lines = [line for line in text.splitlines() if not IRRELEVANT.search(line)]
         lines = [line for line in lines if NCCL_TIMEOUT in line][:1] or lines[-SHOWN_LINES:]
         if lines:

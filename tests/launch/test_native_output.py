@@ -65,6 +65,13 @@ def test_a_timeout_is_shown_instead_of_the_abort_that_follows() -> None:
     assert mentions(line, "rank 1", "ALLREDUCE")
 
 
+def test_a_python_traceback_does_not_displace_native_output() -> None:
+    traceback = 'Traceback (most recent call last):\n  File "loop.py", line 1, in train\nOSError: no data\n\n'
+    chained = f"{traceback}The above exception was the direct cause of the following exception:\n\n{traceback}"
+    output = f"NCCL WARN cable unplugged\nError in training function:\n{chained}"
+    assert list_relevant_lines({0: output}) == ["[rank 0] NCCL WARN cable unplugged"]
+
+
 @pytest.mark.parametrize("outputs", [{}, {0: "", 1: "node1:7:7 [0] NCCL INFO Init COMPLETE\n"}])
 def test_a_process_that_was_killed_gets_no_invented_cause(outputs: dict[int, str]) -> None:
     assert (list_relevant_lines(outputs), name_crash(PROCESS_DIED, outputs)) == ([], PROCESS_DIED)
