@@ -166,10 +166,13 @@ def fake_other_torch(folder: Path) -> str:
 
 
 @pytest.mark.soak
-def test_faulty_nodes_are_named_and_avoided(cluster: Cluster, mock_cuda: Path, tmp_path: Path) -> None:
+def test_faulty_nodes_are_named_and_avoided(
+    cluster: Cluster, mock_cuda: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One node has another version of torch, and one has no fabric manager. Both are larger than the healthy node."""
     checkout = Checkout(tmp_path, cells={"byol": {}})
     gpus = describe_gpus(mock_cuda, count=1)
+    monkeypatch.setenv("LD_PRELOAD", "")  # if it is unset, Ray preloads its allocator instead of the mock runtime
     nodes = [
         cluster.add_node(num_cpus=8, num_gpus=4, env_vars=python_path(fake_other_torch(tmp_path))),
         cluster.add_node(num_cpus=8, num_gpus=4, env_vars=gpus | {"MOCK_GPU_START_ERROR": "802"}),
