@@ -50,6 +50,7 @@ TRAININGS = (
     f"byol --grid lr=0.2,0.4,{DIVERGING_LR}",
     "byol simclr --evaluate linear --evaluate knn",
 )
+UNNAMED = ("sweep lr=0.2,0.4", "sweep lr=0.2,0.3", "sweep lr=0.2,0.4 --evaluate knn")  # with the same short name
 Truth = dict[Place, float] | None  # None if the commands are refused in a new results directory
 has_experiments = precondition(lambda machine: machine.definitions)
 
@@ -96,6 +97,7 @@ class RandomCommands(RuleBasedStateMachine):
         self.definitions: dict[str, Definition] = {}
         self.shown: dict[str, Shown] = {}
         self.retired: list[str] = []
+        self.default_names: dict[str, str] = {}  # by command
         self.versions = dict.fromkeys(EDITABLE, 0)
         for file in EDITABLE:
             write_version(file, 0)
@@ -114,6 +116,19 @@ class RandomCommands(RuleBasedStateMachine):
         name = self.random.choice(NAMES)
         actions = [self.train, self.train, self.evaluate, self.evaluate, self.continue_training, self.train_table]
         self.random.choice(actions if self._list_sources(name) else [self.train])(name)
+
+    @rule()
+    def sweep_without_name(self) -> None:
+        """Check that a command keeps its default name, even after `clean`, and that no other command gets it."""
+        command = self.random.choice(UNNAMED)
+        options = self._choose_seeds()
+        name = self._command(*command.split(), *options, "--dry-run").output.split()[1]
+        assert self.default_names.setdefault(command, name) == name
+        assert list(self.default_names.values()).count(name) == 1
+        with self._check_step([name]):
+            with mock.patch("harness.study.study._is_named", return_value=True):  # --debug would not save it
+                assert self._run(*command.split(), *options, interrupts=False).code == 0
+            self.definitions[name] = Definition(("run", "byol", *command.split()[1:], "--name", name), options)
 
     @rule()
     def edit(self) -> None:
@@ -230,7 +245,8 @@ class RandomCommands(RuleBasedStateMachine):
             assert self._command("clean", name, "--yes").code == 0
             del self.definitions[name]
         listed = [line.split()[0] for line in self._command("list", "experiments").output.splitlines()]
-        assert set(listed) & set(NAMES) == self.definitions.keys() - {TABLE}, f"{name} is still listed"
+        names = {*NAMES, *self.default_names.values()}
+        assert set(listed) & names == self.definitions.keys() - {TABLE}, f"{name} is still listed"
 
     def clean_files(self, _name: str) -> None:
         with self._check_step():
