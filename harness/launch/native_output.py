@@ -30,6 +30,7 @@ OUTER_FRAMES = re.compile(r"^Current thread 0x.*\n((?:  .*\n){0,3})(  .*\n)*", r
 TRAIN_TRACEBACK = re.compile(
     r"^Error in training function:\n(Traceback.*\n( .*\n)*.*\n(\n.*exception.*\n\n)?)+", re.MULTILINE
 )
+UPLOADED_CODE = re.compile(r'(?<=File ")[^"]*/_ray_pkg_\w+/')  # the folder of a node's copy of the harness
 # C++ stack frames, Ray's remarks on a crash, and the lines of a healthy run
 IRRELEVANT = re.compile(r"^\s*(@ |frame #|\*\*\* SIG|Extension modules|\[Gloo\]|:\w+:|$)|logging\.cc|NCCL INFO")
 
@@ -84,6 +85,7 @@ def list_relevant_lines(outputs: Mapping[int, str]) -> list[str]:
     for rank in sorted(outputs, key=lambda rank: (NCCL_TIMEOUT not in outputs[rank], CRASH not in outputs[rank], rank)):
         text = TRAIN_TRACEBACK.sub("", outputs[rank])
         text = OUTER_FRAMES.sub(r"\1", OTHER_THREADS.sub("", text))
+        text = UPLOADED_CODE.sub("", text)
         lines = [line for line in text.splitlines() if not IRRELEVANT.search(line)]
         lines = [line for line in lines if NCCL_TIMEOUT in line][:1] or lines[-SHOWN_LINES:]
         if lines:

@@ -72,6 +72,11 @@ def test_a_python_traceback_does_not_displace_native_output() -> None:
     assert list_relevant_lines({0: output}) == ["[rank 0] NCCL WARN cable unplugged"]
 
 
+def test_a_frame_names_the_file_as_in_the_checkout() -> None:
+    output = '  File "/tmp/ray/py_modules_files/_ray_pkg_00d1827b/harness/training/loop.py", line 7 in update\n'
+    assert list_relevant_lines({0: output}) == ['[rank 0]   File "harness/training/loop.py", line 7 in update']
+
+
 @pytest.mark.parametrize("outputs", [{}, {0: "", 1: "node1:7:7 [0] NCCL INFO Init COMPLETE\n"}])
 def test_a_process_that_was_killed_gets_no_invented_cause(outputs: dict[int, str]) -> None:
     assert (list_relevant_lines(outputs), name_crash(PROCESS_DIED, outputs)) == ([], PROCESS_DIED)
