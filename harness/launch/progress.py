@@ -45,7 +45,7 @@ MIN_FRACTION = 0.05
 LONG_WATCHED_S = 900.0
 
 
-def _label_run(run: NeededRun) -> str:
+def label_run(run: NeededRun) -> str:
     """Return a run's title for progress output, which prefers the row's display name to the cell id."""
     return run_title(replace(run, row_name=run.row_name or run.paper_name))
 
@@ -222,7 +222,7 @@ def format_row(snapshot: RunSnapshot, columns: int) -> str:
 
 def _shorten_title(run: NeededRun, columns: int) -> str:
     """Shorten a title by cutting out its middle, because the titles in a sweep differ at the end."""
-    title = _label_run(run)
+    title = label_run(run)
     if len(title) <= columns:
         return title
     start = f"{run.kind} …"
@@ -329,7 +329,7 @@ class Progress:
         word, remark = snapshot.status, snapshot.divergence or snapshot.warning
         if remark in ("collapsed", "diverged"):
             word, remark = remark, ""
-        title = _label_run(run)
+        title = label_run(run)
         if snapshot.progress and not run.only_rescores:  # rescoring would show the original training time
             title += f" in {format_duration(snapshot.progress.spent_s)}"
         details = ", ".join(filter(None, (title, self._describe_score(snapshot), remark)))
@@ -401,7 +401,7 @@ class Progress:
         shown = [snapshot for snapshot in running[:WARNINGS_IN_STATUS] if snapshot.warning] or running[:1]
         parts = [self._summarize()]
         for snapshot in shown:
-            details = filter(None, (_label_run(snapshot.run), *_describe_training(snapshot)))
+            details = filter(None, (label_run(snapshot.run), *_describe_training(snapshot)))
             parts.append(f"{snapshot.fraction_done:.0%} of {', '.join(details)}")
         if others := len(running) - len(shown):
             parts.append(f"{others} more running")

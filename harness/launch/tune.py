@@ -68,7 +68,7 @@ from harness.launch.native_output import (
 )
 from harness.launch.node_health import FAULTY_AFTER_RUNS, NodeHealth
 from harness.launch.peers import Claims, LeftToPeersError
-from harness.launch.progress import Progress
+from harness.launch.progress import Progress, label_run
 from harness.launch.queue import RunQueue
 from harness.launch.slurm import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
 from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
@@ -85,7 +85,7 @@ from harness.planning.gpus import (
     predict_resources,
     summarize_gpus,
 )
-from harness.planning.plan import Plan, PlannedRun, run_title
+from harness.planning.plan import Plan, PlannedRun
 from harness.planning.site import Site
 from harness.tracking.records import FINISHED_STATES, TUNE_FOLDER, RunsFolder
 
@@ -575,7 +575,7 @@ class PlanSearcher(Searcher):
         self._failures[trial.run.key].append(_Failure(step, trial.nodes))
         log = display_path(self._queue.runs.log_file(trial.run.key))
         gives_up = self._count_failures(trial.run, step) > retries
-        self._say(f"{'giving up on' if gives_up else 'retrying'} {run_title(trial.run)}: {error} (log: {log})")
+        self._say(f"{'giving up on' if gives_up else 'retrying'} {label_run(trial.run)}: {error} (log: {log})")
         for line in list_relevant_lines(outputs):
             self._say(f"  {line}")
         if gives_up:
