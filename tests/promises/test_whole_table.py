@@ -115,7 +115,8 @@ def read_files(folder: Path, pattern: str = "*") -> dict[str, bytes]:
 
 def read_top1_rows(checkout: Checkout) -> pd.DataFrame:
     details = pd.read_csv(checkout.root / BUILT / "table5b.details.csv")
-    return details[details["metric"] == TOP1].set_index("cell")
+    # on a custom dataset, only MLflow and the records keep the name with ImageNet
+    return details[details["metric"] == "linear.top1"].set_index("cell")
 
 
 def test_a_short_table_goes_through_ray_ffcv_and_mlflow(short_checkout: Checkout, tmp_path: Path) -> None:
