@@ -181,10 +181,17 @@ def write_atomically(path: Path, content: bytes) -> None:
         file.write(content)
 
 
-def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
-    """Write a file atomically by calling `write(file)`; fsync the file and its folder before returning."""
+def write_durably(path: Path, content: bytes) -> None:
+    """Write a file atomically; fsync the file and its folder before returning."""
+    with open_durably(path) as file:
+        file.write(content)
+
+
+@contextmanager
+def open_durably(path: Path) -> Iterator[BinaryIO]:
+    """Open a file for writing; it replaces `path` atomically and is fsynced if the block ends without an error."""
     with _open_replacement(path) as file:
-        write(file)
+        yield file
         file.flush()
         os.fsync(file.fileno())
     fsync_folder(path.parent)
@@ -192,7 +199,7 @@ def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
 
 def write_json(path: Path, value: Any) -> None:
     """Write a value to a JSON file atomically, and fsync the file."""
-    write_durably(path, lambda file: file.write(json.dumps(value, indent=1, sort_keys=True).encode()))
+    write_durably(path, json.dumps(value, indent=1, sort_keys=True).encode())
 
 
 def write_user_file(path: Path, content: bytes, remedy: str) -> None:
@@ -201,7 +208,7 @@ def write_user_file(path: Path, content: bytes, remedy: str) -> None:
     The file is fsynced, because it may be the only copy: the declaration of a sweep, or the export of a deleted run.
     """
     try:
-        write_durably(path, lambda file: file.write(content))
+        write_durably(path, content)
     except OSError as error:
         raise ConfigError(f"{path} cannot be written ({error.strerror})", remedy) from None
 

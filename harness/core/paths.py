@@ -215,7 +215,7 @@ def record_trust(folder: Path) -> None:
     home.mkdir(exist_ok=True)
     with suppress(FileExistsError):
         (home / STAMP_FILE).touch(exist_ok=False)
-    write_durably(home / PROOF_FILE, lambda file: file.write(_describe_stamp(folder)))
+    write_durably(home / PROOF_FILE, _describe_stamp(folder))
 
 
 def is_owned(path: Path) -> bool:

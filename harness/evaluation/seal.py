@@ -66,7 +66,7 @@ class Seal:
             "chosen": selection.candidates[selection.chosen],
             "recorded_unix_s": time.time(),
         }
-        write_durably(self._path, lambda file: file.write(json.dumps(entry, indent=1).encode()))
+        write_durably(self._path, json.dumps(entry, indent=1).encode())
         return entry
 
     def read_choice(self) -> dict[str, object] | None:

@@ -107,7 +107,7 @@ def store_references(spec: EncoderSpec, keys: Iterable[str], epoch: int, runs: R
 def _store_network(spec: ImportedEncoderSpec, definition: bytes, runs: RunsFolder) -> str:
     key = write_spec(runs, spec)
     if definition:
-        write_durably(runs.attempt_folder(key) / spec.definition_file, lambda file: file.write(definition))
+        write_durably(runs.attempt_folder(key) / spec.definition_file, definition)
     return key
 
 

@@ -575,7 +575,7 @@ def _create_sqlite_file(file: Path) -> None:
         MlflowClient(f"{SQLITE_PREFIX}{folder}/empty.db").search_experiments(max_results=1)
         content = Path(folder, "empty.db").read_bytes()
     temporary = temporary_path(file.with_name(Path(folder).name))  # another thread may be doing the same
-    write_durably(temporary, lambda opened: opened.write(content))
+    write_durably(temporary, content)
     try:
         link_once(temporary, file)
     finally:

@@ -23,7 +23,6 @@ import re
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
-from operator import methodcaller
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
@@ -331,7 +330,7 @@ def write_spec(runs: RunsFolder, spec: Spec) -> str:
         _read_verified(path, key)
     except (FileNotFoundError, RecordError):
         for name, sha256 in list_code_copies(spec).items():
-            write_durably(path.with_name(name), methodcaller("write", CODE_SOURCES[sha256]))
+            write_durably(path.with_name(name), CODE_SOURCES[sha256])
         write_json(path, to_json_value(spec))
     return key
 

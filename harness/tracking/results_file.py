@@ -17,10 +17,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 from harness.core.errors import ConfigError
-from harness.core.files import write_durably
+from harness.core.files import open_durably
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import PACKAGE_FOLDER, display_path
 from harness.core.version import VERSION
@@ -109,7 +109,7 @@ def write_results_file(
     head = {"form": FORMAT_VERSION, "commit": commit, "versions": versions}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
-    def write(file: BinaryIO) -> None:
+    with open_durably(path) as file:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
         with zipped as out:
             # one run per line, so the outer braces are written by hand
@@ -120,8 +120,6 @@ def write_results_file(
                 out.write(f"{separator}{_dump_json(key)}: {_dump_json(run)}".encode())
                 separator = ",\n"
             out.write(b"\n}}\n")
-
-    write_durably(path, write)
     return len(runs)
 
 

@@ -8,12 +8,12 @@ import re
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, NamedTuple
 
 import torch
 
 from harness.core.errors import DataError
-from harness.core.files import list_folder, read_file, write_durably
+from harness.core.files import list_folder, open_durably, read_file
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import save_tensors
 
@@ -51,7 +51,7 @@ class Checkpoints:
         for left in self.folder.glob(".checkpoint-*"):
             left.unlink()
         path = self.folder / f"checkpoint-{step:09d}.pt"
-        write_durably(path, lambda file: _write({"format": FORMAT, "step": step, "state": state}, file))
+        _save(path, {"format": FORMAT, "step": step, "state": state})
         paths = self._list_files()
         up_to_this = paths[: paths.index(path) + 1]
         kept = up_to_this[-KEPT_CHECKPOINTS:]
@@ -112,7 +112,7 @@ class LastState(NamedTuple):
 
 def save_last_state(path: Path, state: LastState) -> None:
     """Save a state as checkpoints are saved; safetensors would refuse a custom method's tied weights or extra state."""
-    write_durably(path, lambda file: _write(state._asdict(), file))
+    _save(path, state._asdict())
 
 
 def load_last_state(path: Path, remedy: str) -> LastState:
@@ -126,17 +126,18 @@ def load_last_state(path: Path, remedy: str) -> LastState:
         raise DataError(f"{path} is damaged ({type(error).__name__})", remedy) from None
 
 
-def _write(content: dict[str, Any], file: BinaryIO) -> None:
+def _save(path: Path, content: dict[str, Any]) -> None:
     """Save a checkpoint with torch.
 
     If saving fails, raise the original OSError, such as a full disk, instead of torch's RuntimeError.
     """
-    try:
-        torch.save(content, file)
-    except RuntimeError as error:
-        if isinstance(error.__context__, OSError):
-            raise error.__context__ from None
-        raise
+    with open_durably(path) as file:
+        try:
+            torch.save(content, file)
+        except RuntimeError as error:
+            if isinstance(error.__context__, OSError):
+                raise error.__context__ from None
+            raise
 
 
 def _load(content: bytes) -> Any:

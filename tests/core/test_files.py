@@ -9,7 +9,6 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import BinaryIO
 from unittest.mock import Mock
 
 import pytest
@@ -17,6 +16,7 @@ import pytest
 from harness.core import files
 from harness.core.files import (
     DAY_SECONDS,
+    open_durably,
     pid_namespace_id,
     retry_read,
     stale_temporary_files,
@@ -58,14 +58,15 @@ def _names(folder: Path) -> list[str]:
 
 def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -> None:
     path = tmp_path / "file"
-    write_durably(path, lambda file: file.write(b"old"))
+    write_durably(path, b"old")
 
-    def half(file: BinaryIO) -> None:
-        file.write(b"ne")
-        raise OSError("disk full")
+    def write_half() -> None:
+        with open_durably(path) as file:
+            file.write(b"ne")
+            raise OSError("disk full")
 
     with pytest.raises(OSError, match="disk full"):
-        write_durably(path, half)
+        write_half()
     with pytest.raises(TypeError):
         write_json(path, {"a": object()})
     assert _names(tmp_path) == ["file"]
@@ -75,14 +76,12 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -
 STOPS = """
 import sys
 from pathlib import Path
-from harness.core.files import write_durably
+from harness.core.files import open_durably
 
-def half(file):
+with open_durably(Path(sys.argv[1])) as file:
     file.write(b"ha")
     print("half", flush=True)
     sys.stdin.read()
-
-write_durably(Path(sys.argv[1]), half)
 """
 
 

@@ -302,8 +302,8 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
     for file in list_beton_files(facts.record):
         journal.store(folder / file, encoding, _images_of_splits(source, list_splits_in(file)))
         files[file] = size_and_sha256(folder / file) | {"content": Beton(folder / file).hash_content()}
-    lines = [f"{image_name}\n".encode() for image_name in source.names]
-    write_durably(folder / NAMES_FILE, lambda file: file.writelines(lines))
+    lines = [f"{image_name}\n" for image_name in source.names]
+    write_durably(folder / NAMES_FILE, "".join(lines).encode())
     lists = {split: converter.kept_images(split) for split in SPLITS}
     # the few images that are converted in a public dataset at its own size are not worth reading all of it again
     if converter.stats.converted and (facts.is_custom or facts.store.startswith(LONGEST_SIDE_PREFIX)):
@@ -342,7 +342,7 @@ def _write_originals(source: SourceDataset, numbers: Integers, path: Path) -> No
     order = _in_read_order(source, numbers).tolist()
     fingerprints = np.zeros(len(source.names), "<i8")
     fingerprints[order] = list(parallel_map(fingerprint, order))
-    write_durably(path, lambda file: file.write(fingerprints.tobytes()))
+    write_durably(path, fingerprints.tobytes())
 
 
 def _count_by_class(source: SourceDataset, numbers: Integers) -> list[int]:

@@ -14,7 +14,7 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
-from harness.core.files import is_storage_failure, read_file, write_durably
+from harness.core.files import is_storage_failure, open_durably, read_file, write_durably
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.data.storage.source import SPLITS
@@ -51,7 +51,7 @@ class Manifest:
 
     def save(self, folder: Path) -> None:
         """Write the manifest to its folder atomically. Unlike `write_json`, this keeps the order of the fields."""
-        write_durably(folder / MANIFEST, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
+        write_durably(folder / MANIFEST, json.dumps(asdict(self), indent=1).encode())
 
     def find_mismatch(self, name: str, facts: DatasetFacts) -> str | None:
         """Describe the first property in which the manifest differs from `facts`; return None if there is none.
@@ -110,7 +110,8 @@ def prepare_remedy(name: str) -> str:
 
 def save_image_list(folder: Path, name: str, numbers: Integers) -> dict[str, Any]:
     """Write a list of images, given by their numbers, and return its entry for the manifest."""
-    write_durably(image_list_path(folder, name), lambda file: np.save(file, numbers.astype("<i8")))
+    with open_durably(image_list_path(folder, name)) as file:
+        np.save(file, numbers.astype("<i8"))
     return {"images": len(numbers), "sha256": image_list_sha256(numbers)}
 
 
