@@ -175,7 +175,7 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     If the run has already ended, return its record instead; if another process is working on the run, return None. The
     run stops early once `stop_requested` returns True.
     """
-    runs = RunsFolder(Path(context.runs), Path(context.data))
+    runs = context.runs_folder
     spec = read_spec(runs, key, RunSpec)
     compiles, compile_note = decide_compilation(spec, context)
     attempt: Attempt | None = None  # only the first process gets one
@@ -213,7 +213,7 @@ def _first_record(
     spec: RunSpec, key: str, context: RunContext, inputs: dict[str, str], before: Record | None
 ) -> Record:
     """Return the first record of a new attempt, which continues from the attempt with the record `before`."""
-    runs = RunsFolder(Path(context.runs))
+    runs = context.runs_folder
     computing = read_spec(runs, spec.candidates[0], RunSpec) if isinstance(spec, ChoiceSpec) else spec
     code = CodeVersion(context.commit, code_digest(computing))
     remember_code(runs, computing)

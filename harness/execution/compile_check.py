@@ -68,7 +68,7 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     is_gpu = can_compile_kernels(device) or compiler_warning(device) is not None
     if not context.compiles and not is_gpu:
         return False, None
-    spec = read_training_spec(RunsFolder(Path(context.runs)), run)
+    spec = read_training_spec(context.runs_folder, run)
     if context.compiles is False or not spec.is_compiled:
         return False, None
     if context.compiles is None:
@@ -97,7 +97,7 @@ def check_compilation(key: str, context: RunContext) -> str | None:
     if not can_compile_kernels(device):
         return compiler_warning(device)
     find_prepared_datasets(Path(context.data))
-    runs = RunsFolder(Path(context.runs))
+    runs = context.runs_folder
     spec = read_training_spec(runs, read_spec(runs, key, RunSpec))
     path = _verdict_file(spec, context)
     if not shared_path_exists(path):
@@ -119,7 +119,7 @@ def check_compilation(key: str, context: RunContext) -> str | None:
 
 def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
     """Return everything on which a verdict depends."""
-    encoder = read_spec(RunsFolder(Path(context.runs)), spec.subject) if isinstance(spec, EvaluationSpec) else spec
+    encoder = read_spec(context.runs_folder, spec.subject) if isinstance(spec, EvaluationSpec) else spec
     machine = {"device": device_name(torch.device(context.device)), "torch": torch.__version__}
     return describe_compiled_code(spec, encoder) | machine | {"version": CHECK_VERSION}
 
@@ -150,7 +150,7 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
 
 def _compare(key: str, spec: RunSpec, context: RunContext) -> compilation.Differences:
     """Build the network of a run, and compare its compiled and its plain variant."""
-    runs = RunsFolder(Path(context.runs))
+    runs = context.runs_folder
     device = torch.device(context.device)
     precision = run_precision(spec)
     torch.set_num_threads(context.threads)

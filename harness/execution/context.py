@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from harness.core.errors import ConfigError
+from harness.tracking.records import RunsFolder
 
 KILLED_FILE = "killed"  # the name of a file that exists once a smoke test has killed one of its runs on purpose
 
@@ -47,6 +49,10 @@ class RunContext:
     smoke_test: bool = False
     smoke_test_starts: dict[str, int] = field(default_factory=dict)
     silent_rank_s: float = 900.0
+
+    @property
+    def runs_folder(self) -> RunsFolder:
+        return RunsFolder(Path(self.runs), Path(self.data))
 
 
 def requested_compilation() -> bool | None:

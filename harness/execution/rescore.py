@@ -22,14 +22,14 @@ from harness.models.interop.backbones import TRAIN_AGAIN
 from harness.models.tensor_files import load_tensors
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import drop_classifier_scores
-from harness.tracking.records import CLASSIFIER_FILE, RECORD_FILE, Record, RunsFolder, add_checksum
+from harness.tracking.records import CLASSIFIER_FILE, RECORD_FILE, Record, add_checksum
 from harness.training.distributed import Ranks, world_and_rank
 from harness.training.precision import parameter_dtype
 
 
 def rescore(record: Record, spec: PretrainSpec, context: RunContext) -> Record:
     """Replace the test scores in the record of a finished pretraining run, and return the new record."""
-    runs = RunsFolder(Path(context.runs))
+    runs = context.runs_folder
     folder = runs.attempt_folder(record.key)
     dataset = open_dataset(spec.data.dataset, Path(context.data))
     check_opened_dataset(dataset, spec, record)

@@ -70,7 +70,7 @@ def execute_run(
     which is asked after every step. A stop does not change the run's record, and the run can be resumed.
     """
     _, rank = world_and_rank()
-    log = RunLog(RunsFolder(Path(context.runs)).log_file(key), rank)
+    log = RunLog(context.runs_folder.log_file(key), rank)
     with log.copy_output():
         try:
             return _start_and_execute(key, context, companions, stop_requested, log)
@@ -87,7 +87,7 @@ def _start_and_execute(
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     find_prepared_datasets(Path(context.data))
-    runs = RunsFolder(Path(context.runs))
+    runs = context.runs_folder
     group: list[ActiveRun] = []
     try:
         first = start_run(key, context, stop_requested)
@@ -120,7 +120,7 @@ def _start_and_execute(
 
 def _renew_scores(record: Record, context: RunContext) -> Record:
     """Return the record of a run that has ended, after scoring its classifier again if the test split has changed."""
-    runs = RunsFolder(Path(context.runs), Path(context.data))
+    runs = context.runs_folder
     if not broadcast_from_rank0(lambda: needs_rescoring(runs, record)):
         return record
     spec = read_spec(runs, record.key, PretrainSpec)

@@ -27,7 +27,6 @@ from harness.launch.driver import TrialSetup
 from harness.launch.native_output import redirect_output
 from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
 from harness.planning.gpus import Resources
-from harness.tracking.records import RunsFolder
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
 
@@ -114,7 +113,7 @@ def train_with_workers(
 
     Ray Train's retries are disabled, because the searcher retries all runs, whatever their number of workers.
     """
-    run_folder = RunsFolder(Path(setup.context.runs)).run_folder(config["key"])
+    run_folder = setup.context.runs_folder.run_folder(config["key"])
     resources = Resources(**config["resources"])
     per_worker: dict[str, float] = {"CPU": resources.cpus}
     if resources.gpu:

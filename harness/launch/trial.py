@@ -68,7 +68,7 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
         work = partial(train_with_workers, check, execute, config, setup, trial_id)
         find_nodes = partial(setup.read_nodes, trial_id)
     try:
-        last_report = _report_while_working(work, find_nodes, config, RunsFolder(Path(setup.context.runs)))
+        last_report = _report_while_working(work, find_nodes, config, setup.context.runs_folder)
     except RunInterruptedError:
         tune.report({"state": "interrupted"})
     except NodeError as error:
@@ -158,8 +158,7 @@ def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) ->
             record = execute_run(config["key"], context, config["companions"], stop_files.exist)
     except Stopped:
         if is_listed(setup.stop_file(config["key"])):
-            runs = RunsFolder(Path(context.runs), Path(context.data))
-            end_idle_run(runs, config["key"], "stopped", "stopped early", config["rivals"])
+            end_idle_run(context.runs_folder, config["key"], "stopped", "stopped early", config["rivals"])
         raise RunInterruptedError from None
     except RunBusyError:
         raise RunInterruptedError from None

@@ -87,7 +87,7 @@ from harness.planning.gpus import (
 )
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.site import Site
-from harness.tracking.records import FINISHED_STATES, TUNE_FOLDER, RunsFolder
+from harness.tracking.records import FINISHED_STATES, TUNE_FOLDER
 
 RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
 SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
@@ -246,7 +246,7 @@ def _ask_gpus_to_check(
 
 def _check_on_gpu(keys: list[str], setup: TrialSetup, name: str) -> list[str] | NodeError:
     """Check these runs, and keep the native output with the first. Ray ends the process after a task with a GPU."""
-    redirect_output(RunsFolder(Path(setup.context.runs)).run_folder(keys[0]), name, rank=0)
+    redirect_output(setup.context.runs_folder.run_folder(keys[0]), name, rank=0)
     write_json(setup.placement_file(name), {"nodes": [find_own_node()]})
     from harness.launch.trial import check_compiled_code  # noqa: PLC0415  # imports torch
 
@@ -255,7 +255,7 @@ def _check_on_gpu(keys: list[str], setup: TrialSetup, name: str) -> list[str] | 
 
 def _await_check(task: Any, key: str, setup: TrialSetup, name: str, say: Say) -> Any:
     """Return the answer of a check. If its process has crashed, print its last lines and return a NodeError."""
-    log = RunsFolder(Path(setup.context.runs)).log_file(key)
+    log = setup.context.runs_folder.log_file(key)
     ray.wait([task])
     outputs = move_output_to_log(log, name)
     try:
@@ -307,13 +307,13 @@ def _run_or_replay(config: dict[str, Any], setup: TrialSetup, run: Callable[...,
     if config["run"]["resources"]:
         run(config["run"], setup)
     else:
-        replay_run(config["run"], RunsFolder(Path(setup.context.runs)))
+        replay_run(config["run"], setup.context.runs_folder)
 
 
 def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
     with restore_output():
         if config["resources"]["workers"] == 1:
-            run_folder = RunsFolder(Path(setup.context.runs)).run_folder(config["key"])
+            run_folder = setup.context.runs_folder.run_folder(config["key"])
             redirect_output(run_folder, tune.get_context().get_trial_id(), rank=0)
         from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does not need
 

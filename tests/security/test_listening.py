@@ -18,6 +18,7 @@ import pytest
 pytest.importorskip("ray")
 import ray
 
+from harness.execution.context import RunContext
 from harness.launch.cluster import connect_to_ray
 from harness.launch.train import train_with_workers
 from tests.support import CHECKOUT, python_path
@@ -59,7 +60,7 @@ def test_the_workers_of_a_run_listen_only_on_loopback(tmp_path: Path) -> None:
         placement_file=lambda name: tmp_path / name,
         read_nodes=lambda _name: [],
         has_dashboard=False,
-        context=SimpleNamespace(silent_rank_s=600, runs=str(tmp_path / "runs")),
+        context=RunContext(runs=str(tmp_path / "runs"), data=str(tmp_path / "data"), commit="", silent_rank_s=600),
     )
     config = {"resources": {"workers": 2, "cpus": 0.5, "gpu": 0}, "one_node": True, "avoided_nodes": []}
     config |= {"name": "listening", "key": "0" * 16}
