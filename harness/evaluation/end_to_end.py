@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
 import numpy as np
-from torch import Tensor, nn
+from torch import nn
 
 from harness.data.loading.dense import DenseLoader, ExampleT, Transform
 from harness.data.storage.prepared_dataset import Dataset
@@ -17,26 +17,22 @@ from harness.specs.base import EndToEndSpec
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.batches import BatchFeed
 from harness.training.distributed import Ranks
-from harness.training.invariants import FirstUpdatesCheck
+from harness.training.method_task import MethodTask
 from harness.training.precision import run_precision
 from harness.training.state import TrainingState
-from harness.training.step import train_step
 
 N = TypeVar("N", bound=nn.Module)
 
 SCORE_BATCH = 16  # images with masks, boxes or depths
 
 
-class FinetuneTask(ABC, Generic[N]):
+class FinetuneTask(MethodTask, ABC, Generic[N]):
     """Trains `network` with SGD; `method` holds this network and defines its loss."""
 
     def __init__(
         self, spec: EndToEndSpec, feed: BatchFeed[Any], network: N, method: Method, total: int, ranks: Ranks
     ) -> None:
         self.network = network
-        self.total = total
-        self.ranks = ranks
-        self._feed = feed
         sgd = OptimizerSpec(
             name="sgd",
             base_lr=spec.learning_rate,
@@ -44,9 +40,8 @@ class FinetuneTask(ABC, Generic[N]):
             momentum=spec.momentum,
             trust_coefficient=None,
         )
-        self.state = TrainingState(method, sgd, self.learning_rate, total, run_precision(spec), ranks)
-        self._first_updates = FirstUpdatesCheck(feed.expected_images, ranks, method)
-        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last step
+        state = TrainingState(method, sgd, self.learning_rate, total, run_precision(spec), ranks)
+        super().__init__(state, feed)
 
     @abstractmethod
     def learning_rate(self, step: int) -> float:
@@ -56,40 +51,17 @@ class FinetuneTask(ABC, Generic[N]):
         """Return the metrics that follow from the method's outputs in a step."""
         return {}
 
-    def feed(self, first: int) -> Iterator[Any]:
-        return self._feed.batches(first, self.total)
-
-    def train_on(self, step: int, microbatches: Sequence[tuple[Any, ...]], images: Tensor) -> None:
-        """Pass `microbatches` to `train_step`; `images` holds the index of each image in the dataset."""
-        self._last = train_step(self.state, microbatches)
-        self._first_updates.record(step, images, self._last[0])
-
-    def stalled_ms(self) -> float | None:
-        return self._feed.stalled_ms()
-
-    def measure_next_gradient(self) -> None:
-        self.state.measures_next_gradient = True
-
-    def brief_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics are available only after a step"
-        self._first_updates.check()
-        return self.state.last_update_metrics(self._last[0])
-
     def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "metrics are available only after a step"
         metrics = self.brief_metrics()
         if "loss" not in metrics:  # the outputs have overflowed in float16
             return metrics
-        return metrics | self.output_metrics(self._last[1])
+        return metrics | self.output_metrics(self.state.method.outputs)
 
     def state_dict(self) -> dict[str, Any]:
         return self.state.state_dict()
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self.state.load_state_dict(state)
-
-    def close(self) -> None:
-        self._feed.close()
 
 
 class NetworkMethod(Method, Generic[N]):

@@ -18,7 +18,6 @@ from harness.core.custom_code import find_versions, list_packages
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.core.errors import UserError
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.end_to_end import FinetuneTask
 from harness.execution import caveats
 from harness.execution.compile_check import decide_compilation
 from harness.execution.context import RunContext
@@ -47,7 +46,7 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged
-from harness.training.pretraining import Pretraining
+from harness.training.method_task import MethodTask
 
 EARLY_UPDATES = 10  # a pretraining run that diverges within this many steps probably has a mistake
 EARLY_ADVICE = "early divergence suggests a bug: check optimizer.base_lr, and divisions or logarithms in the loss"
@@ -112,7 +111,7 @@ class ActiveRun:
     def train(self, task: loop.Task) -> None:
         """Run all remaining steps of a task."""
         try:
-            if self.compiles and isinstance(task, Pretraining | FinetuneTask):
+            if self.compiles and isinstance(task, MethodTask):
                 compile_networks(task.state)
             loop.train_to_end(self.start_training(task))
         finally:

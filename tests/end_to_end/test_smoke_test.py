@@ -33,7 +33,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     checkout.change("launch/smoke_test.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
-        "        loss, outputs = train_step(",
+        "        outputs = self.train_on(",
         "        if self.ranks.plan.rank == 1 and step == self.total - 1:\n"
         '            hangs = self.spec.objective.normalization == "layer"\n'
         '            __import__("time").sleep(60) if hangs else __import__("os")._exit(3)\n',
