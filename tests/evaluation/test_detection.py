@@ -118,7 +118,7 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: 
         for example in batch:
             boxes, classes = example.objects[:, :4], example.objects[:, 4]
             torch.manual_seed(example.seed)
-            losses = network.losses([normalised(example.pixels, scenes)], [example.edge], [boxes], [classes])
+            losses = network.losses(normalised(example.pixels, scenes), example.edge, boxes, classes)
             total = total + sum(losses.values()) / 2
         optimizer.zero_grad()
         total.backward()
@@ -254,11 +254,11 @@ def test_perfect_predictions_score_100(
     """Check that perfect predictions get an AP50 of 100 %, and that the network is told to resize images to 32 px."""
     left = iter(truths(scenes))
 
-    def said(images: list[Tensor], longest: list[int]) -> list[Detections]:
+    def said(image: Tensor, longest: int) -> Detections:
         size, objects = next(left)
-        assert (longest, not task.network.training) == ([32], True)
-        assert images[0].shape == size
-        return [Detections(objects[:, :4].float(), torch.ones(len(objects)), objects[:, 4].long())]
+        assert (longest, not task.network.training) == (32, True)
+        assert image.shape == size
+        return Detections(objects[:, :4].float(), torch.ones(len(objects)), objects[:, 4].long())
 
     monkeypatch.setattr(task.network, "detections", said)
     scores = task.score(Seal(tmp_path))

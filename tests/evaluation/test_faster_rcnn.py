@@ -69,7 +69,7 @@ def test_which_parts_are_trained(frozen: bool) -> None:
     torch.manual_seed(0)
     net = tiny(frozen=frozen).train()
     images, boxes, classes = sample()
-    losses = net.losses(images, [64, 48], boxes, classes)
+    losses = net.losses(images[0], 64, boxes[0], classes[0])
     assert sorted(losses) == ["loss_box_reg", "loss_classifier", "loss_objectness", "loss_rpn_box_reg"]
     sum(losses.values(), torch.zeros(())).backward()
     moved = {name for name, p in net.named_parameters() if p.grad is not None and p.grad.abs().sum() > 0}
@@ -90,19 +90,28 @@ def test_boxes_are_scaled_with_their_images(monkeypatch: pytest.MonkeyPatch) -> 
     def heads(maps: dict[str, Tensor], _proposals: object, sizes: object, targets: object = None) -> object:
         seen.update(maps=maps["0"].shape, sizes=sizes, targets=targets)
         box = torch.tensor([[12.0, 21.0, 60.0, 87.5]])
-        return [{"boxes": box, "scores": torch.ones(1), "labels": torch.ones(1).long()}] * 2, {}
+        return [{"boxes": box, "scores": torch.ones(1), "labels": torch.ones(1).long()}], {}
 
     monkeypatch.setattr(net.regions, "forward", heads)
-    net.losses(images, [128, 50], boxes, classes)
-    assert seen["sizes"] == [(96, 128), (50, 40)]
-    assert seen["maps"] == (2, 32, 96 // 4, 128 // 4)
+    net.losses(images[0], 128, boxes[0], classes[0])
+    assert seen["sizes"] == [(96, 128)]
+    assert seen["maps"] == (1, 32, 96 // 4, 128 // 4)
     torch.testing.assert_close(seen["targets"][0]["boxes"], 2.0 * boxes[0])
     assert seen["targets"][0]["labels"].tolist() == [3, 1]
-    assert seen["targets"][1]["boxes"].shape == (0, 4)
-    found = net.eval().detections(images, [128, 50])
+    net.losses(images[1], 50, boxes[1], classes[1])
+    assert seen["sizes"] == [(50, 40)]
+    assert seen["maps"] == (1, 32, 56 // 4, 40 // 4)  # padded to a multiple of the stride, 8
+    assert seen["targets"][0]["boxes"].shape == (0, 4)
+    found = [net.eval().detections(images[0], 128), net.detections(images[1], 50)]
     torch.testing.assert_close(found[0].boxes, torch.tensor([[6.0, 10.5, 30.0, 43.75]]))
     torch.testing.assert_close(found[1].boxes, torch.tensor([[12.0, 21.0, 60.0, 87.5]]) * 0.8)
     assert found[0].classes.tolist() == [0]
+
+
+def test_an_image_without_objects_has_finite_losses() -> None:
+    images, boxes, classes = sample()
+    losses = tiny().train().losses(images[1], 48, boxes[1], classes[1])
+    assert all(loss.isfinite() for loss in losses.values())
 
 
 def test_regions_are_pooled_from_the_right_positions() -> None:
@@ -123,10 +132,11 @@ def test_the_detector_learns_two_objects() -> None:
     optimizer = torch.optim.SGD(net.parameters(), 0.02, momentum=0.9)
     for _ in range(60):
         optimizer.zero_grad()
-        sum(net.losses(images[:1], [64], boxes[:1], classes[:1]).values(), torch.zeros(())).backward()
+        sum(net.losses(images[0], 64, boxes[0], classes[0]).values(), torch.zeros(())).backward()
         nn.utils.clip_grad_norm_(net.parameters(), 5)
         optimizer.step()
-    found, none = net.eval().detections(images, [64, 40])
+    found = net.eval().detections(images[0], 64)
+    none = net.detections(images[1], 40)
     assert not (none.scores > 0.5).any()
     assert set(found.classes[found.scores > 0.5].tolist()) == {0, 2}
     for label, box in zip(classes[0], boxes[0], strict=True):

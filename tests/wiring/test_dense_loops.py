@@ -260,7 +260,7 @@ def test_a_detection_equals_a_plain_loop(frozen: bool, small: SmallRuns, pretrai
     test = read_split(scenes, "test")
     tally = DetectionTally(len(test), MAX_DETECTIONS, scenes.classes, CPU)
     for row, example in enumerate(test):
-        (found,) = network.eval().detections(normalize_pixels(example.pixels[None]), [spec.test_edge])
+        found = network.eval().detections(normalize_pixels(example.pixels[None])[0], spec.test_edge)
         tally.add(row, found.boxes, found.scores, found.classes, torch.from_numpy(decode_boxes(example.target)))
 
     # torchvision computes with boxes in float32
@@ -275,6 +275,6 @@ def compute_detection_loss(spec: DetectionSpec, network: FasterRCNN, epoch: int,
     lengths = range(spec.edges[0], spec.edges[1] + 1)
     objects = torch.from_numpy(decode_boxes(example.target))
     torch.manual_seed(int(samples * 2**53))  # torchvision samples anchors and regions with torch's generator
-    image = normalize_pixels(example.pixels[None])
-    losses = network.losses(image, [lengths[int(edge * len(lengths))]], [objects[:, :4]], [objects[:, 4]])
+    (image,) = normalize_pixels(example.pixels[None])
+    losses = network.losses(image, lengths[int(edge * len(lengths))], objects[:, :4], objects[:, 4])
     return sum(losses.values())

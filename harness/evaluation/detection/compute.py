@@ -61,7 +61,7 @@ class BoxDetection(NetworkMethod[FasterRCNN]):
     def loss(self, image: Tensor, example: DetectionExample) -> tuple[Tensor, Outputs]:
         torch.manual_seed(example.seed)
         boxes, classes = example.objects[:, :4], example.objects[:, 4]
-        by_name = self.network.losses([image], [example.edge], [boxes], [classes])
+        by_name = self.network.losses(image, example.edge, boxes, classes)
         losses = torch.stack([by_name[name] for name in LOSS_NAMES])
         return losses.sum(), {"losses": losses[None]}
 
@@ -133,7 +133,7 @@ class DetectionTraining(DenseTask[FasterRCNN]):
         tally = DetectionTally(len(self.dataset.positions(split)), MAX_DETECTIONS, self.dataset.classes, self.device)
         batches = self.scored_batches(split, lambda place, _, pixels, target: (place, pixels, target))
         for place, pixels, target in chain.from_iterable(batches):
-            (detections,) = self.network.detections([self._normalise_image(pixels)], [self.spec.test_edge])
+            detections = self.network.detections(self._normalise_image(pixels), self.spec.test_edge)
             tally.add(plan.rank + place * plan.world, *detections, torch.from_numpy(decode_boxes(target)))
         tally.gather(self.ranks)
         return tally.results()

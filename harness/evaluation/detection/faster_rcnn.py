@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -115,54 +114,46 @@ class FasterRCNN(nn.Module):
             norm.eval()
         return self
 
-    def losses(
-        self, images: Sequence[Tensor], longest: Sequence[int], boxes: Sequence[Tensor], classes: Sequence[Tensor]
-    ) -> dict[str, Tensor]:
+    def losses(self, image: Tensor, longest: int, boxes: Tensor, classes: Tensor) -> dict[str, Tensor]:
         """Return the four losses whose sum is minimised: for the classes and boxes of the proposals and of the regions.
 
         The anchors and regions for training are chosen with torch's global random numbers.
 
         Args:
-            images: Images (3, H, W).
-            longest: Length in pixels to which the longest edge of each image is resized.
-            boxes: Boxes (n, 4) of each image, in pixels of the original image.
-            classes: Classes (n,) of each image, counted from 0.
+            image: An image (3, H, W).
+            longest: Length in pixels to which the longest edge of the image is resized.
+            boxes: Boxes (n, 4), in pixels of the original image.
+            classes: Classes (n,), counted from 0.
 
         """
         assert self.training, "losses can be computed in train mode only"
-        batch, maps = self._encode(images, longest)
-        targets = []
-        for box, label, image, size in zip(boxes, classes, images, batch.image_sizes, strict=True):
-            targets.append({"boxes": resize_boxes(box.float(), image.shape[-2:], size), "labels": 1 + label.long()})
+        batch, maps = self._encode(image, longest)
+        resized_boxes = resize_boxes(boxes.float(), image.shape[-2:], batch.image_sizes[0])
+        targets = [{"boxes": resized_boxes, "labels": 1 + classes.long()}]
         proposals, proposal_losses = self.proposals(batch, maps, targets)
         _, region_losses = self.regions(maps, proposals, batch.image_sizes, targets)
         return proposal_losses | region_losses
 
     @torch.no_grad()
-    def detections(self, images: Sequence[Tensor], longest: Sequence[int]) -> list[Detections]:
-        """Detect objects in images (3, H, W), after resizing the longest edge of each to the length in `longest`.
+    def detections(self, image: Tensor, longest: int) -> Detections:
+        """Detect objects in an image (3, H, W), after resizing its longest edge to `longest` pixels.
 
-        The boxes are in pixels of the images before resizing.
+        The boxes are in pixels of the image before resizing.
         """
         assert not self.training, "detections can be computed in evaluation mode only"
-        batch, maps = self._encode(images, longest)
+        batch, maps = self._encode(image, longest)
         proposals, _ = self.proposals(batch, maps)
-        by_image, _ = self.regions(maps, proposals, batch.image_sizes)
-        detections = []
-        for detected, size, image in zip(by_image, batch.image_sizes, images, strict=True):
-            boxes = resize_boxes(detected["boxes"], size, image.shape[-2:])
-            detections.append(Detections(boxes, detected["scores"], detected["labels"] - 1))
-        return detections
+        (detected,), _ = self.regions(maps, proposals, batch.image_sizes)
+        boxes = resize_boxes(detected["boxes"], batch.image_sizes[0], image.shape[-2:])
+        return Detections(boxes, detected["scores"], detected["labels"] - 1)
 
-    def _encode(self, images: Sequence[Tensor], longest: Sequence[int]) -> tuple[ImageList, dict[str, Tensor]]:
-        """Resize the images and pad them to one size; return them and the output of the encoder's second-last stage."""
-        scaled = [_resize_image(image, edge) for image, edge in zip(images, longest, strict=True)]
-        sizes = [tuple(image.shape[-2:]) for image in scaled]
+    def _encode(self, image: Tensor, longest: int) -> tuple[ImageList, dict[str, Tensor]]:
+        """Return a batch of the resized and padded image, and the output of the encoder's second-last stage."""
+        resized = _resize_image(image, longest)
+        height, width = resized.shape[-2:]
         stride = self.encoder.stride
-        height = stride * math.ceil(max(size[0] for size in sizes) / stride)
-        width = stride * math.ceil(max(size[1] for size in sizes) / stride)
-        padded = [F.pad(image, (0, width - image.shape[-1], 0, height - image.shape[-2])) for image in scaled]
-        batch = ImageList(torch.stack(padded), sizes)
+        padded = F.pad(resized, (0, -width % stride, 0, -height % stride))  # to multiples of the stride
+        batch = ImageList(torch.stack([padded]), [(height, width)])
         return batch, {"0": self.encoder.maps(batch.tensors, self._trunk)}
 
     def _pool(self, maps: dict[str, Tensor], proposals: list[Tensor], _sizes: list[tuple[int, int]]) -> Tensor:
