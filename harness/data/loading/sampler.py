@@ -8,6 +8,8 @@ image is at any position, and runs that are distributed or resumed use the same 
 
 from __future__ import annotations
 
+from functools import lru_cache, partial
+
 import numpy as np
 
 from harness.core.array_types import Integers
@@ -24,8 +26,7 @@ class ShuffledEpochs:
         if images < 1:
             raise ValueError(f"a stream needs at least one image, got {images}")
         self.images = images
-        self.seed = seed
-        self._orders: dict[int, Integers] = {}
+        self._order = lru_cache(_CACHED_EPOCHS)(partial(epoch_permutation, images, seed))
 
     def locate(self, positions: np.ndarray) -> tuple[Integers, Integers]:
         """Return for each position in the sequence the epoch and the index of the image in the split."""
@@ -36,13 +37,6 @@ class ShuffledEpochs:
             here = epoch == number
             offset[here] = self._order(int(number))[rank[here]]
         return epoch, offset
-
-    def _order(self, epoch: int) -> Integers:
-        if epoch not in self._orders:
-            while len(self._orders) >= _CACHED_EPOCHS:
-                del self._orders[next(iter(self._orders))]
-            self._orders[epoch] = epoch_permutation(self.images, self.seed, epoch)
-        return self._orders[epoch]
 
 
 def epoch_permutation(images: int, seed: int, epoch: int) -> Integers:
