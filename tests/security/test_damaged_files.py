@@ -96,7 +96,7 @@ def shards(folder: Path) -> None:
 
 def unpack(folder: Path) -> None:
     for archive in ("set.tar", "set.tar.gz", "set.zip"):
-        find_or_unpack(folder, "set", (archive,), "the owner's page")
+        find_or_unpack(folder, "set", archive, "the owner's page")
         shutil.rmtree(folder / "set")
 
 

@@ -28,7 +28,7 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, link: str = "", **facts: in
 def refused(source: Path, name: str, reason: str) -> None:
     before = {path.relative_to(source.parent) for path in source.parent.rglob("*")}
     with raises_naming(DataError, name, reason) as raised:
-        find_or_unpack(source, "set", (name,), "the owner's page")
+        find_or_unpack(source, "set", name, "the owner's page")
     assert isinstance(raised.value.__cause__, archives._RefusedError)
     assert {path.relative_to(source.parent) for path in source.parent.rglob("*")} == before
 
@@ -119,7 +119,7 @@ def test_file_modes_and_owners_are_ignored(source: Path) -> None:
     with tarfile.open(source / "set.tar", "w") as tar:
         tar.addfile(member("set", tarfile.DIRTYPE, mode=0o7777))
         tar.addfile(member("set/tool", mode=0o7777, uid=12345, gid=12345))
-    folder = find_or_unpack(source, "set", ("set.tar",), "the owner's page")
+    folder = find_or_unpack(source, "set", "set.tar", "the owner's page")
     mode = (folder / "tool").stat().st_mode
     assert not mode & (stat.S_ISUID | stat.S_ISGID | stat.S_IWGRP | stat.S_IWOTH)
     assert (folder / "tool").stat().st_uid == source.stat().st_uid

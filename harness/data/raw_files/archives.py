@@ -17,7 +17,7 @@ import shutil
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from pathlib import Path, PurePosixPath
@@ -53,13 +53,13 @@ def unpack_into(destination: Path) -> Iterator[None]:
         _destination.reset(token)
 
 
-def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: str) -> Path:
+def find_or_unpack(source: Path, folder: str, archive: str, where: str) -> Path:
     """Return the folder of a dataset, after unpacking it from an archive if necessary.
 
     The folder is `source`/`folder`, or `source` itself if its path ends in `folder`. If this folder does not exist, the
-    first file of `archives` that exists in `source` is unpacked. The result may be outside `source` (see
-    `unpack_into`), so always use the returned path. The archive may contain `folder` or only its content. If nothing is
-    found, DataError is raised, and `where` tells the user where to get the dataset.
+    file `archive` in `source` is unpacked. The result may be outside `source` (see `unpack_into`), so always use the
+    returned path. The archive may contain `folder` or only its content. If nothing is found, DataError is raised, and
+    `where` tells the user where to get the dataset.
     """
     if not source.is_dir():
         raise DataError(f"there is no folder {source} with the dataset; get it from {where}")
@@ -69,12 +69,9 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
     parts = Path(folder).parts
     if source.resolve().parts[-len(parts) :] == parts:
         return source
-    for name in archives:
-        archive = source / name
-        if archive.is_file():
-            return _unpack(archive, folder)
-    names = " nor ".join((f"a folder {folder}", *archives))
-    raise DataError(f"{source} contains neither {names}; get it from {where}")
+    if (source / archive).is_file():
+        return _unpack(source / archive, folder)
+    raise DataError(f"{source} contains neither a folder {folder} nor {archive}; get it from {where}")
 
 
 def _choose_destination(archive: Path) -> Path:

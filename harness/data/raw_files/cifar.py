@@ -53,7 +53,7 @@ def read_cifar(source: Path, facts: DatasetFacts, layout: CifarLayout) -> Source
         folder = DatasetFolder(root, facts, CIFAR_WHERE)
         labels, official_splits, image = _read_parquet(folder)
     else:
-        root = find_or_unpack(source, layout.folder, (layout.archive,), CIFAR_WHERE)
+        root = find_or_unpack(source, layout.folder, layout.archive, CIFAR_WHERE)
         folder = DatasetFolder(root, facts, CIFAR_WHERE)
         labels, official_splits, image = _read_pickles(folder, layout)
     names = [f"{split}/{number}" for split, numbers in official_splits.items() for number in range(len(numbers))]

@@ -76,7 +76,7 @@ class DatasetFolder:
 
     def with_unpacked(self, folder: str, archive: str) -> DatasetFolder:
         """Return this dataset with its subfolder `folder`, which is unpacked from `archive` if it is missing."""
-        found = find_or_unpack(self.root, folder, (archive,), self.where)
+        found = find_or_unpack(self.root, folder, archive, self.where)
         if found in (self.root, self.root / folder):
             return self
         return replace(self, further_roots=(*self.further_roots, found.parent))

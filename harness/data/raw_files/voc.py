@@ -39,10 +39,10 @@ TEST_ARCHIVE_NAME = "VOCtest_06-Nov-2007"
 
 
 def open_voc2007(source: Path, facts: DatasetFacts) -> tuple[DatasetFolder, ImageListing]:
-    root = find_or_unpack(source, VOC2007_FOLDER, ("VOCtrainval_06-Nov-2007.tar",), VOC_WHERE)
+    root = find_or_unpack(source, VOC2007_FOLDER, "VOCtrainval_06-Nov-2007.tar", VOC_WHERE)
     folder = DatasetFolder(root, facts, VOC_WHERE)
     if not (root / "ImageSets/Main/test.txt").is_file():  # the test split has a separate archive with the same folders
-        test = find_or_unpack(source, TEST_ARCHIVE_NAME, (f"{TEST_ARCHIVE_NAME}.tar",), VOC_WHERE)
+        test = find_or_unpack(source, TEST_ARCHIVE_NAME, f"{TEST_ARCHIVE_NAME}.tar", VOC_WHERE)
         folder = replace(folder, further_roots=(test / VOC2007_FOLDER,))
     parts = {
         split: unlabelled_rows(read_image_ids(folder, f"ImageSets/Main/{name}.txt"))

@@ -29,7 +29,7 @@ OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official images and splits, labelled by variant."""
-    root = find_or_unpack(source, "fgvc-aircraft-2013b", ("fgvc-aircraft-2013b.tar.gz",), WHERE)
+    root = find_or_unpack(source, "fgvc-aircraft-2013b", "fgvc-aircraft-2013b.tar.gz", WHERE)
     folder = DatasetFolder(root / "data", facts, WHERE)
     classes = folder.read_class_list("variants.txt")
     listing = concatenate_splits(

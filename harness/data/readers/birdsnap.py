@@ -33,7 +33,7 @@ SYNTHETIC_SPECIES = (  # the classes that `write_synthetic` generates
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
-    root = find_or_unpack(source, "birdsnap", ("birdsnap.tgz",), WHERE)
+    root = find_or_unpack(source, "birdsnap", "birdsnap.tgz", WHERE)
     lists = DatasetFolder(root, facts, WHERE)
     pictures = DatasetFolder(dataset_root(root, "download"), facts, WHERE)
     pictures.list_class_folders("images")  # raises an error if a species is missing

@@ -65,5 +65,5 @@ def _find_images(source: Path) -> Path:
     """Return the folder of images, after unpacking caltech-101.zip or 101_ObjectCategories.tar.gz if necessary."""
     outer = dataset_root(dataset_root(source, "caltech101"), "caltech-101")
     if (outer / "caltech-101.zip").is_file() and not (outer / "101_ObjectCategories").is_dir():
-        outer = find_or_unpack(outer, "caltech-101", ("caltech-101.zip",), WHERE)
-    return find_or_unpack(outer, "101_ObjectCategories", ("101_ObjectCategories.tar.gz",), WHERE)
+        outer = find_or_unpack(outer, "caltech-101", "caltech-101.zip", WHERE)
+    return find_or_unpack(outer, "101_ObjectCategories", "101_ObjectCategories.tar.gz", WHERE)

@@ -25,7 +25,7 @@ SPLIT_FILES = {"train": "labels/train1.txt", "valid": "labels/val1.txt", "test":
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the images, with the first of the official sets of splits."""
-    root = dataset_root(find_or_unpack(source, "dtd", ("dtd-r1.0.1.tar.gz",), WHERE), "dtd")
+    root = dataset_root(find_or_unpack(source, "dtd", "dtd-r1.0.1.tar.gz", WHERE), "dtd")
     folder = DatasetFolder(root, facts, WHERE)
     classes = folder.list_class_folders("images")
     listing = concatenate_splits(

@@ -24,7 +24,7 @@ SYNTHETIC_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpacc
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    folder = DatasetFolder(find_or_unpack(source, "food-101", ("food-101.tar.gz",), WHERE), facts, WHERE)
+    folder = DatasetFolder(find_or_unpack(source, "food-101", "food-101.tar.gz", WHERE), facts, WHERE)
     classes = folder.list_class_folders("images")
     listing = concatenate_splits(
         {split: folder.read_labelled_images(f"meta/{split}.txt", classes, _parse_line) for split in ("train", "test")}

@@ -26,7 +26,7 @@ FOLDER_NAMES = ("imagenette2", "imagenette2-320", "imagenette2-160")
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     name = _find_variant(source)
-    folder = DatasetFolder(find_or_unpack(source, name, (f"{name}.tgz",), WHERE), facts, WHERE)
+    folder = DatasetFolder(find_or_unpack(source, name, f"{name}.tgz", WHERE), facts, WHERE)
     classes = folder.list_class_folders("train")
     listing = concatenate_splits(
         {"train": list_class_images(folder, "train", classes), "test": list_class_images(folder, "val", classes)}

@@ -48,7 +48,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     root = dataset_root(source, "data")
     is_sharded = any(root.glob("train-*.tar"))
     if not is_sharded:
-        root = find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE)
+        root = find_or_unpack(source, "nyudepthv2", "nyudepthv2.tar.gz", WHERE)
     folder = DatasetFolder(root, facts, WHERE)
     if is_sharded:
         for shard in (*_find_shards(folder, "train"), *_find_shards(folder, "val")):

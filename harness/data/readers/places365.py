@@ -100,7 +100,7 @@ def _find_list_folder(root: Path) -> Path:
     """Return the folder that contains the lists of images, after unpacking it from its own archive if necessary."""
     if (root / "categories_places365.txt").is_file():
         return root
-    return find_or_unpack(root, "filelist_places365-standard", ("filelist_places365-standard.tar",), WHERE)
+    return find_or_unpack(root, "filelist_places365-standard", "filelist_places365-standard.tar", WHERE)
 
 
 def _read_class_names(lists: DatasetFolder) -> tuple[str, ...]:

@@ -32,12 +32,12 @@ SYNTHETIC_CLASS_NAMES = (  # the classes that `write_synthetic` generates
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the first official set of splits, with some training images of each class held out for validation."""
-    folder = DatasetFolder(find_or_unpack(source, "SUN397", ("SUN397.tar.gz",), WHERE), facts, WHERE)
+    folder = DatasetFolder(find_or_unpack(source, "SUN397", "SUN397.tar.gz", WHERE), facts, WHERE)
     classes = folder.read_class_list("ClassName.txt")
     lists = folder
     # some users unpack the lists of images into the folder of the images
     if not (folder.root / "Training_01.txt").is_file():
-        lists = DatasetFolder(find_or_unpack(source, "Partitions", ("Partitions.zip",), WHERE), facts, WHERE)
+        lists = DatasetFolder(find_or_unpack(source, "Partitions", "Partitions.zip", WHERE), facts, WHERE)
     listing = concatenate_splits(
         {
             "train": lists.read_labelled_images("Training_01.txt", classes, _parse_line),

@@ -60,7 +60,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     If an image has both an official mask and a mask of the SBD, the official mask is used. The masks of the SBD are
     read from its own files, or from the PNG files to which they are often converted.
     """
-    root = find_or_unpack(source, VOC2012_FOLDER, ("VOCtrainval_11-May-2012.tar",), WHERE)
+    root = find_or_unpack(source, VOC2012_FOLDER, "VOCtrainval_11-May-2012.tar", WHERE)
     folder = DatasetFolder(root, facts, WHERE)
     official = read_image_ids(folder, "ImageSets/Segmentation/train.txt")
     tests = read_image_ids(folder, "ImageSets/Segmentation/val.txt")
@@ -94,7 +94,7 @@ def _find_sbd_masks(source: Path, folder: DatasetFolder) -> tuple[list[str], Dat
     """Return the images with masks from the SBD, the folder of these masks, and the pattern of their file names."""
     if (folder.root / "SegmentationClassAug").is_dir():
         return read_image_ids(folder, "ImageSets/Segmentation/trainaug.txt"), folder, "SegmentationClassAug/{}.png"
-    sbd = DatasetFolder(find_or_unpack(source, SBD_FOLDER, ("benchmark.tgz",), WHERE), folder.facts, WHERE)
+    sbd = DatasetFolder(find_or_unpack(source, SBD_FOLDER, "benchmark.tgz", WHERE), folder.facts, WHERE)
     return [*read_image_ids(sbd, "train.txt"), *read_image_ids(sbd, "val.txt")], sbd, "cls/{}.mat"
 
 

@@ -41,7 +41,7 @@ def _pack(path: Path, content: dict[str, bytes]) -> Path:
 def _is_called_damaged(archive: Path, *names: str) -> bool:
     """Expect an error; return whether it is the one for damage, which alone gives the type of its cause."""
     with raises_naming(DataError, archive, *names) as raised:
-        find_or_unpack(archive.parent, "set", (archive.name,), WHERE)
+        find_or_unpack(archive.parent, "set", archive.name, WHERE)
     return mentions(raised.value, type(raised.value.__cause__).__name__)
 
 
@@ -52,11 +52,11 @@ def _content(root: Path) -> dict[str, bytes]:
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.tgz", "set.zip"])
 def test_an_archive_is_unpacked_once(name: str, tmp_path: Path) -> None:
     archive = _pack(tmp_path / name, CONTENT)
-    folder = find_or_unpack(tmp_path, "set", ("other.tar", name), WHERE)
+    folder = find_or_unpack(tmp_path, "set", name, WHERE)
     assert folder == tmp_path / "set"
     assert _content(folder) == CONTENT
     archive.unlink()
-    assert find_or_unpack(tmp_path, "set", (name,), WHERE) == folder
+    assert find_or_unpack(tmp_path, "set", name, WHERE) == folder
     assert {path.name for path in tmp_path.iterdir()} == {"set"}
 
 
@@ -67,28 +67,28 @@ def test_files_of_a_killed_process_are_removed(tmp_path: Path) -> None:
     abandoned = tmp_path / f".set.tar.{pid_namespace_id()}.{killed.pid}"
     (abandoned / "set").mkdir(parents=True)
     _pack(tmp_path / "set.tar", CONTENT)
-    find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
+    find_or_unpack(tmp_path, "set", "set.tar", WHERE)
     assert {path.name for path in tmp_path.iterdir()} == {"set.tar", "set"}
 
 
 def test_an_archive_without_a_top_level_folder_gets_one(tmp_path: Path) -> None:
     _pack(tmp_path / "Lists.zip", {"Training_01.txt": b"a\n", "Testing_01.txt": b"b\n"})
-    folder = find_or_unpack(tmp_path, "Lists", ("Lists.zip",), WHERE)
+    folder = find_or_unpack(tmp_path, "Lists", "Lists.zip", WHERE)
     assert _content(folder) == {"Lists/Training_01.txt": b"a\n", "Lists/Testing_01.txt": b"b\n"}
 
 
 def test_a_nested_folder_is_found_in_its_archive_or_named_directly(tmp_path: Path) -> None:
     _pack(tmp_path / "voc.tar", {"VOCdevkit/VOC2007/a.txt": b"a"})
-    folder = find_or_unpack(tmp_path, "VOCdevkit/VOC2007", ("voc.tar",), WHERE)
+    folder = find_or_unpack(tmp_path, "VOCdevkit/VOC2007", "voc.tar", WHERE)
     assert (folder / "a.txt").read_bytes() == b"a"
-    assert find_or_unpack(folder, "VOCdevkit/VOC2007", (), WHERE) == folder
+    assert find_or_unpack(folder, "VOCdevkit/VOC2007", "voc.tar", WHERE) == folder
 
 
 def test_a_missing_dataset_is_named(tmp_path: Path) -> None:
-    with raises_naming(DataError, tmp_path, "set.tar", "set.zip", WHERE):
-        find_or_unpack(tmp_path, "set", ("set.tar", "set.zip"), WHERE)
+    with raises_naming(DataError, tmp_path, "set.tar", WHERE):
+        find_or_unpack(tmp_path, "set", "set.tar", WHERE)
     with raises_naming(DataError, tmp_path / "nowhere", WHERE):
-        find_or_unpack(tmp_path / "nowhere", "set", ("set.tar",), WHERE)
+        find_or_unpack(tmp_path / "nowhere", "set", "set.tar", WHERE)
 
 
 @pytest.mark.slow
@@ -141,7 +141,7 @@ def test_an_incomplete_folder_is_unpacked_again(tmp_path: Path, monkeypatch: pyt
         killed.setattr(Path, "rename", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
         killed.setattr(shutil, "rmtree", lambda *_, **__: None)
         with pytest.raises(KeyboardInterrupt):
-            find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
+            find_or_unpack(tmp_path, "set", "set.tar", WHERE)
     assert not (tmp_path / "set").exists()
     monkeypatch.setattr(archives.os, "getpid", lambda: 0)  # pretend that this is another process
-    assert _content(find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)) == CONTENT
+    assert _content(find_or_unpack(tmp_path, "set", "set.tar", WHERE)) == CONTENT
