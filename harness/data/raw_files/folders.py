@@ -138,6 +138,13 @@ class DatasetFolder:
             rows.append((name, numbers[label]))
         return rows
 
+    def read_split_lists(
+        self, files: Mapping[str, str], classes: Sequence[str], parse: Callable[[str], tuple[str, str]]
+    ) -> ImageListing:
+        """Return the images of the official splits, given the file that `read_labelled_images` reads for each split."""
+        parts = {split: self.read_labelled_images(file, classes, parse) for split, file in files.items()}
+        return concatenate_splits(parts)
+
     def to_class_numbers(self, file: str, labels: Iterable[int], first: int = 0) -> Integers:
         """Convert a file's class labels, the lowest of which is `first`, to numbers from 0.
 

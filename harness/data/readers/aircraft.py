@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -24,7 +24,11 @@ _SERVER = "https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft"
 OWNER_FILES = {f"{_SERVER}/archives/fgvc-aircraft-2013b.tar.gz": "d4acdd33327262359767eeaa97a4f732"}
 # the classes that `write_synthetic` generates
 SYNTHETIC_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
-OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
+SPLIT_FILES = {
+    "train": "images_variant_train.txt",
+    "valid": "images_variant_val.txt",
+    "test": "images_variant_test.txt",
+}
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
@@ -32,26 +36,21 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     root = find_or_unpack(source, "fgvc-aircraft-2013b", "fgvc-aircraft-2013b.tar.gz", WHERE)
     folder = DatasetFolder(root / "data", facts, WHERE)
     classes = folder.read_class_list("variants.txt")
-    listing = concatenate_splits(
-        {
-            split: folder.read_labelled_images(f"images_variant_{part}.txt", classes, _parse_line)
-            for split, part in OFFICIAL_SPLITS.items()
-        }
-    )
+    listing = folder.read_split_lists(SPLIT_FILES, classes, _parse_line)
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
 def write_synthetic(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "fgvc-aircraft-2013b/data"
-    lists: dict[str, list[str]] = {part: [] for part in OFFICIAL_SPLITS.values()}
+    lists: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
     for label, number, split in synthetic_samples(facts):
         image = f"{1000 * (label + 1) + number:07d}"
         write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
-        lists[OFFICIAL_SPLITS[split]].append(f"{image} {SYNTHETIC_CLASS_NAMES[label]}")
+        lists[split].append(f"{image} {SYNTHETIC_CLASS_NAMES[label]}")
     write_file(root / "variants.txt", "\n".join(SYNTHETIC_CLASS_NAMES) + "\n")
-    for part, images in lists.items():
-        write_file(root / f"images_variant_{part}.txt", "\n".join(images) + "\n")
+    for split, images in lists.items():
+        write_file(root / SPLIT_FILES[split], "\n".join(images) + "\n")
 
 
 def _parse_line(line: str) -> tuple[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.folders import DatasetFolder, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -28,9 +28,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     root = dataset_root(find_or_unpack(source, "dtd", "dtd-r1.0.1.tar.gz", WHERE), "dtd")
     folder = DatasetFolder(root, facts, WHERE)
     classes = folder.list_class_folders("images")
-    listing = concatenate_splits(
-        {split: folder.read_labelled_images(file, classes, _parse_line) for split, file in SPLIT_FILES.items()}
-    )
+    listing = folder.read_split_lists(SPLIT_FILES, classes, _parse_line)
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 

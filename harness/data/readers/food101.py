@@ -7,7 +7,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, hold_out_valid
+from harness.data.raw_files.folders import DatasetFolder, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -26,9 +26,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     folder = DatasetFolder(find_or_unpack(source, "food-101", "food-101.tar.gz", WHERE), facts, WHERE)
     classes = folder.list_class_folders("images")
-    listing = concatenate_splits(
-        {split: folder.read_labelled_images(f"meta/{split}.txt", classes, _parse_line) for split in ("train", "test")}
-    )
+    listing = folder.read_split_lists({"train": "meta/train.txt", "test": "meta/test.txt"}, classes, _parse_line)
     splits = hold_out_valid(listing, facts, "food101")
     return folder.to_source_dataset(listing, classes, splits)
 

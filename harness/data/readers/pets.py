@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
+from harness.data.raw_files.folders import DatasetFolder, dataset_root, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -35,12 +35,8 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     for part in ("images", "annotations"):
         folder = folder.with_unpacked(part, f"{part}.tar.gz")
     numbers = [str(number) for number in range(1, facts.classes + 1)]
-    listing = concatenate_splits(
-        {
-            "train": folder.read_labelled_images("annotations/trainval.txt", numbers, _parse_line),
-            "test": folder.read_labelled_images("annotations/test.txt", numbers, _parse_line),
-        }
-    )
+    files = {"train": "annotations/trainval.txt", "test": "annotations/test.txt"}
+    listing = folder.read_split_lists(files, numbers, _parse_line)
     breeds = {label: _breed(name) for name, label in zip(listing.names, listing.labels.tolist(), strict=True)}
     splits = hold_out_valid(listing, facts, "pets")
     return folder.to_source_dataset(listing, tuple(breeds[label] for label in sorted(breeds)), splits)

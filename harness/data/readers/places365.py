@@ -11,7 +11,7 @@ from pathlib import Path
 
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root, hold_out_valid
+from harness.data.raw_files.folders import DatasetFolder, dataset_root, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -46,9 +46,7 @@ def read(source: Path, facts: DatasetFacts, size: str = "large") -> SourceDatase
     lists = DatasetFolder(_find_list_folder(root), facts, WHERE)
     classes = _read_class_names(lists)
     numbers = [str(number) for number in range(facts.classes)]
-    listing = concatenate_splits(
-        {split: lists.read_labelled_images(file, numbers, _parse_line) for split, file in SPLIT_FILES.items()}
-    )
+    listing = lists.read_split_lists(SPLIT_FILES, numbers, _parse_line)
     splits = hold_out_valid(listing, facts, "places365")
     folders = [train_images] * len(listing.splits["train"]) + [test_images] * len(listing.splits["test"])
     paths = [f"{folder}/{name}" for folder, name in zip(folders, listing.names, strict=True)]

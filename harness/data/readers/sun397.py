@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, hold_out_valid
+from harness.data.raw_files.folders import DatasetFolder, hold_out_valid
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
@@ -38,12 +38,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     # some users unpack the lists of images into the folder of the images
     if not (folder.root / "Training_01.txt").is_file():
         lists = DatasetFolder(find_or_unpack(source, "Partitions", "Partitions.zip", WHERE), facts, WHERE)
-    listing = concatenate_splits(
-        {
-            "train": lists.read_labelled_images("Training_01.txt", classes, _parse_line),
-            "test": lists.read_labelled_images("Testing_01.txt", classes, _parse_line),
-        }
-    )
+    listing = lists.read_split_lists({"train": "Training_01.txt", "test": "Testing_01.txt"}, classes, _parse_line)
     splits = hold_out_valid(listing, facts, "sun397")
     return folder.to_source_dataset(listing, classes, splits)
 
