@@ -134,6 +134,7 @@ def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
 
 
 def write_synthetic_cifar(target: Path, facts: DatasetFacts, layout: CifarLayout) -> None:
+    """Write a small generated dataset as pickles, with the same layout as the real one."""
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
     for label, number, split in sorted(synthetic_samples(facts), key=lambda sample: sample[1]):
         picture = Image.fromarray(generate_picture(label, number))

@@ -96,8 +96,9 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
     return GeneratedScene(pixels, boxes, mask)
 
 
-def write_voc2007(root: Path, facts: DatasetFacts) -> None:
-    """Write generated pictures with the layout of VOC 2007."""
+def write_voc2007(target: Path, facts: DatasetFacts) -> None:
+    """Write generated pictures with the layout of VOC 2007, with classes and boxes."""
+    root = target / VOC2007_FOLDER
     lists: dict[str, str] = defaultdict(str)
     for count, (label, number, split) in enumerate(synthetic_samples(facts), start=1):
         image = f"{count:06d}"
@@ -111,13 +112,15 @@ def write_voc2007(root: Path, facts: DatasetFacts) -> None:
         write_file(root / f"ImageSets/Main/{name}.txt", lines)
 
 
-def write_voc2012(root: Path, sbd: Path, facts: DatasetFacts) -> None:
+def write_voc2012(target: Path, facts: DatasetFacts) -> None:
     """Write generated pictures with the layouts of VOC 2012 and the SBD.
 
     As in the real datasets, some images are in both VOC 2012 and the SBD.
     """
     from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only for synthetic data
 
+    root = target / VOC2012_FOLDER
+    sbd = target / SBD_FOLDER
     lists: dict[Path, str] = defaultdict(str)
     (sbd / "cls").mkdir(parents=True)
     kinds = facts.classes - 1  # class 0 is the background

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from functools import partial
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_synthetic_cifar
-from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
 FACTS = DatasetFacts(
@@ -27,12 +26,5 @@ CIFAR10 = CifarLayout(
     classes=("airplane", "automobile", "bird", "cat", "deer", "dog", "frog", "horse", "ship", "truck"),
 )
 
-
-def read(source: Path, facts: DatasetFacts) -> SourceDataset:
-    """Return the official splits of CIFAR-10, with some training images of each class held out for validation."""
-    return read_cifar(source, facts, CIFAR10)
-
-
-def write_synthetic(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset as pickles, with the same layout as CIFAR-10."""
-    write_synthetic_cifar(target, facts, CIFAR10)
+read = partial(read_cifar, layout=CIFAR10)
+write_synthetic = partial(write_synthetic_cifar, layout=CIFAR10)

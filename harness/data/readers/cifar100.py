@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from functools import partial
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_synthetic_cifar
-from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts
 
 FACTS = DatasetFacts(
@@ -37,12 +36,5 @@ CIFAR100 = CifarLayout(
     classes=tuple(CLASS_NAMES.split()),
 )
 
-
-def read(source: Path, facts: DatasetFacts) -> SourceDataset:
-    """Return the official splits of CIFAR-100, with some training images held out at random for validation."""
-    return read_cifar(source, facts, CIFAR100)
-
-
-def write_synthetic(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset as pickles, with the same layout as CIFAR-100."""
-    write_synthetic_cifar(target, facts, CIFAR100)
+read = partial(read_cifar, layout=CIFAR100)
+write_synthetic = partial(write_synthetic_cifar, layout=CIFAR100)

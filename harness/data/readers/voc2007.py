@@ -13,7 +13,6 @@ from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.voc import (
     CLASSES,
     OFFICIAL_SPLITS,
-    VOC2007_FOLDER,
     VOC_WHERE,
     open_voc2007,
     read_image_ids,
@@ -52,9 +51,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, target=lambda number: encode_labels(flags[number]))
 
 
-def write_synthetic(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset with the layout of VOC 2007, with classes and boxes."""
-    write_voc2007(target / VOC2007_FOLDER, facts)
+write_synthetic = write_voc2007
 
 
 def _read_flags(folder: DatasetFolder, split: str, classes: Sequence[str]) -> NDArray[np.int8]:

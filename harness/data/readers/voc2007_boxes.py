@@ -13,7 +13,7 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.core.files import read_file
 from harness.data.raw_files.folders import DatasetFolder
-from harness.data.raw_files.voc import CLASSES, VOC2007_FOLDER, VOC_WHERE, open_voc2007, write_voc2007
+from harness.data.raw_files.voc import CLASSES, VOC_WHERE, open_voc2007, write_voc2007
 from harness.data.readers import voc2007
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import encode_boxes
@@ -36,9 +36,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, target=target, target_file=annotations.__getitem__)
 
 
-def write_synthetic(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset with the layout of VOC 2007."""
-    write_voc2007(target / VOC2007_FOLDER, facts)
+write_synthetic = write_voc2007
 
 
 def _read_boxes(folder: DatasetFolder, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:

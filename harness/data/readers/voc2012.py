@@ -85,9 +85,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, target=target, target_file=files.__getitem__)
 
 
-def write_synthetic(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset with the layouts of VOC 2012 and the SBD."""
-    write_voc2012(target / VOC2012_FOLDER, target / SBD_FOLDER, facts)
+write_synthetic = write_voc2012
 
 
 def _find_sbd_masks(source: Path, folder: DatasetFolder) -> tuple[list[str], DatasetFolder, str]:
