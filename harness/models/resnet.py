@@ -157,23 +157,29 @@ class ResNet(Encoder):
         self.bn1 = build_norm(base, norm)
         self.pool = nn.MaxPool2d(3, 2, 1) if architecture.stem == "imagenet" else nn.Identity()
         self.stem = Stem()
-        self.stages = [f"layer{i}" for i in range(1, len(architecture.depths) + 1)]
-        inputs = base
-        for i, (name, depth) in enumerate(zip(self.stages, architecture.depths, strict=True)):
-            channels = base * 2**i
-            blocks: list[nn.Module] = []
-            for j in range(depth):
-                stride = 2 if i > 0 and j == 0 else 1
-                blocks.append(architecture.block(inputs, channels, stride, norm))
-                inputs = channels * architecture.block.expansion
-            self.add_module(name, nn.Sequential(*blocks))
-        self.features = inputs
+        stages = [(depth, base * 2**i) for i, depth in enumerate(architecture.depths)]
+        self.build_stages(architecture.block, stages, norm)
         # whether activations are computed again in the backward pass, which saves memory
         self.recomputes = False
         # distance in image pixels between neighbouring positions in the output of the last stage
         self.stride = {"imagenet": 4, "small": 2, "cifar": 1}[architecture.stem] * 2 ** (len(architecture.depths) - 1)
         # with channels_last, training is a quarter faster on the CPU, and also faster on the tensor cores of GPUs
         self.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
+
+    def build_stages(
+        self, block: type[BasicBlock] | type[Bottleneck], stages: Sequence[tuple[int, int]], norm: Norm
+    ) -> None:
+        """Create or replace the stages that follow the stem, given the number of blocks and of channels of each."""
+        self.stages = [f"layer{i + 1}" for i in range(len(stages))]
+        inputs = self.conv1.out_channels
+        for i, (depth, channels) in enumerate(stages):
+            blocks: list[nn.Module] = []
+            for j in range(depth):
+                stride = 2 if i > 0 and j == 0 else 1
+                blocks.append(block(inputs, channels, stride, norm))
+                inputs = channels * block.expansion
+            self.add_module(self.stages[i], nn.Sequential(*blocks))
+        self.features = inputs
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the representation y of the paper, which is the output of the final average pooling."""

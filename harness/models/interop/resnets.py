@@ -181,16 +181,8 @@ def _build_from_text(text: re.Match[str]) -> ResNet:
         net = ResNet("resnet18_cifar" if cifar else "resnet18")
     net.conv1 = build_convolution(3, int(stem), net.conv1.kernel_size[0], net.conv1.stride[0], norm="batch")
     net.bn1 = BatchNorm(int(stem))
-    inputs = int(stem)
-    for name, stage in zip(net.stages, stages.removeprefix("-").split("-"), strict=True):
-        depth, channels = map(int, stage.split("x"))
-        blocks: list[nn.Module] = []
-        for j in range(depth):
-            stride = 2 if name != net.stages[0] and j == 0 else 1
-            blocks.append(kind(inputs, channels, stride, "batch"))
-            inputs = channels * kind.expansion
-        net.add_module(name, nn.Sequential(*blocks))
-    net.features = inputs
+    sizes = [(int(depth), int(channels)) for depth, channels in re.findall(r"(\d+)x(\d+)", stages)]
+    net.build_stages(kind, sizes, "batch")
     return net.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
 
 
