@@ -12,9 +12,8 @@ import functools
 import io
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
-from types import TracebackType
 from typing import Protocol, Self
 
 import numpy as np
@@ -91,18 +90,13 @@ class Loader:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         self.close()
 
     def _batches(self, order: Integers, draw_params: DrawViewParams) -> Iterator[Batch]:
-        reading = self._reader.batches(order, self._batch, self._size, draw_params)
-        try:
+        with closing(self._reader.batches(order, self._batch, self._size, draw_params)) as reading:
             for batch in reading:
                 yield batch.to(self._device)
-        finally:
-            reading.close()
 
     def _choose_reader(self, threads: int) -> BatchReader:
         beton = self._beton
