@@ -48,7 +48,7 @@ class WorkMeter:
     """
 
     def __init__(
-        self, on_change: Callable[[], None] | None = None, clock: Callable[[], float] = time.monotonic
+        self, on_change: Callable[[], None] = lambda: None, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self.phase: Phase | None = None
         self._on_change = on_change
@@ -69,7 +69,7 @@ class WorkMeter:
         self.phase = Phase(name, done, total)
         self._kind = kind
         self._counted_at = None
-        self._announce_change()
+        self._on_change()
 
     def count_images(self, images: int) -> None:
         """Count finished images of the current phase; the count never exceeds the total of the phase."""
@@ -77,7 +77,7 @@ class WorkMeter:
         images = min(images, self.phase.total - self.phase.done)
         self.phase = replace(self.phase, done=self.phase.done + images)
         self._advance(images)
-        self._announce_change()
+        self._on_change()
 
     def count_updates(self, done: int, total: int) -> None:
         """Record that `done` of `total` steps are finished, which ends a phase."""
@@ -141,7 +141,3 @@ class WorkMeter:
             work.timed += units
             work.timed_s += now - self._counted_at
         self._counted_at = now
-
-    def _announce_change(self) -> None:
-        if self._on_change is not None:
-            self._on_change()
