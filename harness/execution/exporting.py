@@ -15,7 +15,7 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
-from harness.models.interop.backbones import define_backbone
+from harness.models.interop.backbones import TRAIN_AGAIN, define_backbone
 from harness.models.interop.import_options import metadata_file
 from harness.models.interop.resnets import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
@@ -141,9 +141,7 @@ def load_encoder_tensors(runs: RunsFolder, key: str, snapshot: Snapshot | None) 
     trained = snapshot.file if snapshot else runs.attempt_folder(key) / ENCODER_FILE
     if not trained.exists():
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
-    tensors = load_tensors(
-        trained, f"run `harness clean --retire {key} --reason damaged`; the next sweep will retrain it"
-    )
+    tensors = load_tensors(trained, TRAIN_AGAIN.format(key=key))
     return {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
 
 
