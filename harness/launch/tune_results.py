@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import re
 import secrets
+import sys
 import time
 from collections.abc import Iterable, Mapping
-from typing import Any
+from types import ModuleType
+from typing import Any, cast
 
 from ray import tune
 from ray.tune.logger import JsonLoggerCallback, TBXLoggerCallback
@@ -106,6 +108,15 @@ class _RenameBaselineMetrics(tune.Callback):
 
 class _TensorBoardLogger(TBXLoggerCallback):
     """Plots only the run's metrics, and against its steps instead of the number of reports."""
+
+    def __init__(self) -> None:
+        """Hide torch from tensorboardX, whose optional import of it would delay the first trial by seconds."""
+        sys.modules.setdefault("torch", cast("ModuleType", None))  # None makes an import fail
+        try:
+            super().__init__()
+        finally:
+            if sys.modules["torch"] is None:
+                del sys.modules["torch"]
 
     def log_trial_result(self, iteration: int, trial: Any, result: dict[str, Any]) -> None:
         if metrics := _select_metrics(result):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import struct
+import subprocess
+import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
@@ -85,6 +87,20 @@ def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
     assert shown["model.projector"].string_value == "[32, 16]"
     assert shown["model.predictor"].string_value == "None"
     assert shown[TAU].number_value == 0.5
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("elsewhere")
+def test_the_loggers_do_not_import_torch_in_the_driver_or_prevent_its_import() -> None:
+    script = """
+import sys
+from harness.launch.tune import list_callbacks
+from harness.study.study import Study
+list_callbacks(Study("byol").plan().plan)
+assert "tensorboardX" in sys.modules
+assert "torch" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", script], check=True)
 
 
 @pytest.mark.usefixtures("elsewhere")
