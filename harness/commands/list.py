@@ -36,7 +36,7 @@ def describe_tables() -> dict[str, str]:
         if table in with_runs:
             lines[f"table{table}"] = read_table(table).display.question
         else:
-            lines[f"table{table}"] = read_table_layout(table, ()).caption
+            lines[f"table{table}"] = read_table_layout(table).caption
     return lines
 
 

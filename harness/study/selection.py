@@ -115,7 +115,7 @@ class Selection:
     def layouts(self) -> dict[str, TableLayout]:
         """Return the layout of each experiment's table."""
         layouts = {expansion.table: build_layout(expansion) for expansion in self.expansions}
-        return {name: layouts.get(name) or read_table_layout(name, ()) for name in self.experiments}
+        return {name: layouts.get(name) or read_table_layout(name) for name in self.experiments}
 
     @cached_property
     def requested(self) -> list[ExpandedTable]:

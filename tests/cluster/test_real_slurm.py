@@ -117,7 +117,7 @@ def check_whole_table(log: str) -> None:
     """Check that a log ends with a table that lacks no number, and not with complaints of Ray or SLURM."""
     assert "| BYOL" in log, log
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
-    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    layout = read_table_layout("5b")
     collapsed = [cell for cell, numbers in layout.paper.items() if numbers["linear_imagenet.top1"].mean < 1]
     assert mentions(log.splitlines()[-3], *(layout.cell_names()[cell] for cell in collapsed)), log
 

@@ -144,7 +144,7 @@ def paper_scale() -> dict[str, ExpandedTable]:
 
 @cache
 def _layout(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cell_ids(table))
+    return read_table_layout(table)
 
 
 def _keys(expansion: ExpandedTable) -> dict[str, str]:

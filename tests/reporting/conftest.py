@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
 from harness.config.resolve import list_metric_names
@@ -89,7 +89,7 @@ def expanded(table: str, profile: str, **chosen: Any) -> ExpandedTable:
 
 @cache
 def layout_of(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
+    return read_table_layout(table)
 
 
 def named_cells(table: Table, text: str) -> set[str]:

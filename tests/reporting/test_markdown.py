@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 from markdown_it import MarkdownIt
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.reporting.layouts.table_layout import read_table_layout
 from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.table import Table, build_table
@@ -54,7 +54,7 @@ def test_a_table_of_one_cell_has_only_its_row_and_columns(table: Build) -> None:
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
     expansion = expand_table("16", "imagenet", 1, "byol_512")
-    one = build_table(read_table_layout("16", declared_cell_ids("16")), expansion, MemoryStore())
+    one = build_table(read_table_layout("16"), expansion, MemoryStore())
     header, _, row = [line for line in render_markdown(one).splitlines() if line.startswith("|")]
     assert [cell.strip() for cell in header.strip("|").split("|")] == [
         *("Batch size", "Top-1, BYOL, ours", "Top-1, BYOL, paper", "Top-5, BYOL, ours", "Top-5, BYOL, paper")

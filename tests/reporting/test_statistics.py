@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy import stats
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.reporting.frame import COLUMNS, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout
 from harness.reporting.statistics import (
@@ -145,7 +145,7 @@ def test_only_cells_at_the_paper_s_scale_are_compared(table: Build) -> None:
 
 
 def test_a_diverged_run_has_no_number_in_map() -> None:
-    layout = read_table_layout("3", declared_cell_ids("3"))
+    layout = read_table_layout("3")
     for cell, metric, chance in (
         ("linear_byol_voc2007", "transfer.map11", None),
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
@@ -173,7 +173,7 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     store = MemoryStore()
     for replicate in small.replicates:
         store.records[replicate.evaluation_key] = make_record(replicate.evaluation_key, "done", {TOP1: 50.0})
-    made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, store)
+    made = build_table(read_table_layout("5b"), paper, store)
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
 

@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.reporting.explain import explain_cell
@@ -68,7 +68,7 @@ TOLD = st.one_of(
 
 @cache
 def _layout() -> TableLayout:
-    return read_table_layout("5b", declared_cell_ids("5b"))
+    return read_table_layout("5b")
 
 
 @cache

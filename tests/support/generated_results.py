@@ -6,9 +6,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import DirectionCounts
@@ -90,4 +88,4 @@ def _points(spec: PretrainSpec, cell: str, seed: int, run_state: str) -> Iterabl
 
 
 def _layout(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
+    return read_table_layout(table)

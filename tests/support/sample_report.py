@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterable
 from typing import Any
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.config.experiment import table_ids
 from harness.config.resolve import list_metric_names
@@ -58,9 +58,9 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
     expansions = []
     for name in tables or table_layout_ids():
         if name not in table_ids():
-            built.append(build_table(read_table_layout(name, ()), None, Results(), profile))
+            built.append(build_table(read_table_layout(name), None, Results(), profile))
             continue
-        layout = read_table_layout(name, declared_cell_ids(name))
+        layout = read_table_layout(name)
         expansion = expand_table(name, profile)
         for replicate in expansion.replicates:
             _add_cell_records(results, replicate, layout, expansion.cells.index(replicate.cell))

@@ -11,7 +11,7 @@ import torch
 from scipy.spatial.distance import pdist
 from sklearn.decomposition import PCA
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import read_table_layout
@@ -84,7 +84,7 @@ def test_rafts_columns_follow_its_definitions(digits: Dataset) -> None:
     expected_alignment = 2 * (1 - torch.cosine_similarity(p1, p2)).mean().item() / p1.shape[1]
     expected_uniformity = np.log(np.exp(-2 * 2 * pdist(representations, "cosine")).mean())
     for table in ("raft1", "raft3"):
-        align, uniform, _ = read_table_layout(table, declared_cell_ids(table)).metrics
+        align, uniform, _ = read_table_layout(table).metrics
         assert reported[align] == pytest.approx(expected_alignment, rel=1e-4)
         assert reported[uniform] == pytest.approx(expected_uniformity, rel=1e-4)
 

@@ -34,9 +34,8 @@ def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
     base = find_base(experiment)
     if base is None or experiment.varied:
         return None
-    papers_cells = declared_cell_ids(base.table)
-    layout = read_table_layout(base.table, papers_cells)
-    placed = {*papers_cells, *expansion.custom_cells, UNTRAINED_CELL}
+    layout = read_table_layout(base.table)
+    placed = {*declared_cell_ids(base.table), *expansion.custom_cells, UNTRAINED_CELL}
     added = [cell for cell in expansion.cells if cell not in placed]
     if added and layout.groups:  # an added cell belongs to no column group
         return None
@@ -58,7 +57,7 @@ def add_paper_names(expansion: ExpandedTable) -> ExpandedTable:
     table = expansion.experiment.table
     if not table:
         return expansion
-    names = read_table_layout(table, declared_cell_ids(table)).cell_names()
+    names = read_table_layout(table).cell_names()
     return replace(expansion, paper_names={UNTRAINED_CELL: UNTRAINED_TITLE} | names)
 
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 from harness.config.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.encoders import read_description
-from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
 from harness.config.experiment import Experiment, read_table
 from harness.config.labels import (
@@ -464,7 +463,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
             continue
         table, papers_cell = RELEASED_ENCODER_CELLS[file]
         if read_table(table).evaluations == (cell.evaluation_name,):
-            layout = read_table_layout(table, declared_cell_ids(table))
+            layout = read_table_layout(table)
             paper[cell.name] = layout.paper[papers_cell]
             sources.append(layout.source)
     return paper, "; ".join(dict.fromkeys(sources))
@@ -498,7 +497,7 @@ def _describe_topic(expansion: ExpandedTable) -> str:
     main_cells = [cell for cell in cells if cell.trial] or cells[:1]
     main = dict.fromkeys(titles[cell.row] for cell in main_cells)
     if experiment.table:
-        base = read_table_layout(experiment.table, declared_cell_ids(experiment.table))
+        base = read_table_layout(experiment.table)
         subject = f"the cells of {base.title}"
     else:
         subject = join_words(main)

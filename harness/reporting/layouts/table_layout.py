@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
-from harness.config.experiment import table_sort_key
+from harness.config.expand import declared_cell_ids
+from harness.config.experiment import table_ids, table_sort_key
 from harness.config.labels import describe_values
 from harness.config.resolve import list_metric_names
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
@@ -326,11 +327,11 @@ def table_layout_ids() -> list[str]:
     return sorted(ids, key=table_sort_key)
 
 
-def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
+def read_table_layout(table: str) -> TableLayout:
     """Read and check the layout of a table.
 
-    The rows must show three kinds of cells completely, and no others: the cells in `cells`, which have runs; the cells
-    whose numbers the paper quotes from other work; and the cells that `protocol_cells` returns.
+    The rows must show three kinds of cells completely, and no others: the cells that experiments/tables declares; the
+    cells whose numbers the paper quotes from other work; and the cells that `protocol_cells` returns.
     """
     document = read_yaml(definitions_root() / "tables" / f"table{table}.yaml")
     layout = document_to_dataclass(TableLayout, document)
@@ -347,7 +348,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
         rows=tuple(_expand_rows(layout, document)),
         quoted=tuple(quoted),
     )
-    _check_rows(layout, document, cells)
+    _check_rows(layout, document)
     _check_metrics(layout, document)
     _check_columns(layout, document)
     return layout
@@ -385,7 +386,8 @@ def _expand_group_pattern(layout: TableLayout, cells: str) -> dict[str, str]:
     return {group: cells.replace("{group}", group) for group in layout.groups}
 
 
-def _check_rows(layout: TableLayout, document: YamlDocument, declared: tuple[str, ...]) -> None:
+def _check_rows(layout: TableLayout, document: YamlDocument) -> None:
+    declared = declared_cell_ids(layout.table) if layout.table in table_ids() else ()
     for cell in layout.quoted:
         if cell in declared:
             problem = (

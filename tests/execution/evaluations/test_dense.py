@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.evaluation.depth.spec import DepthSpec
 from harness.evaluation.detection.spec import DetectionSpec
@@ -50,7 +50,7 @@ def ended(
 
 def printed(table: str, cell: str) -> set[str]:
     """Return the metrics that a table prints for a cell."""
-    layout = read_table_layout(table, declared_cell_ids(table))
+    layout = read_table_layout(table)
     (group,) = (group for row in layout.rows for group, name in cells_by_group(row).items() if name == cell)
     return set(layout.group_metrics(group))
 

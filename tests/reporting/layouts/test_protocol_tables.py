@@ -11,7 +11,7 @@ from harness.tracking.results import Results
 
 def test_the_augmentations_are_those_of_table_6() -> None:
     ours = protocol_numbers("6", "imagenet", PreparedDatasets())
-    paper = read_table_layout("6", ()).paper
+    paper = read_table_layout("6").paper
     for cell, numbers in paper.items():
         for metric, number in numbers.items():
             assert ours[cell, metric] == number.mean, (cell, metric)
@@ -19,20 +19,20 @@ def test_the_augmentations_are_those_of_table_6() -> None:
 
 def test_table_10_shows_only_prepared_datasets() -> None:
     counts = {("dtd", "split.train"): 1880.0, ("pets", "split.train"): 2941.0}
-    made = build_table(read_table_layout("10", ()), None, Results(), "imagenet", PreparedDatasets(counts=counts))
+    made = build_table(read_table_layout("10"), None, Results(), "imagenet", PreparedDatasets(counts=counts))
     numbers = {key: (number.ours, number.delta) for key, number in made.numbers.items() if number.ours is not None}
     assert numbers == {("dtd", "split.train"): (1880.0, 0.0), ("pets", "split.train"): (2941.0, 1.0)}
     assert made.numbers["dtd", "split.valid"].status == "pending"
     assert not made.is_toy
     twins = build_table(
-        read_table_layout("10", ()), None, Results(), "laptop", PreparedDatasets(counts=counts, synthetic=True)
+        read_table_layout("10"), None, Results(), "laptop", PreparedDatasets(counts=counts, synthetic=True)
     )
     assert twins.is_toy
 
 
 def test_table_10_names_the_metric_of_each_dataset() -> None:
     words = {"top1": "Top-1", "mean_per_class": "Mean per class", "map11": "11-point mAP / AP50", "miou": "Mean IoU"}
-    for row in read_table_layout("10", ()).rows:
+    for row in read_table_layout("10").rows:
         assert words[dataset_facts(str(row["cell"])).metric] == row["measure"]
 
 

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.experiment import table_ids
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
 from harness.specs.pretraining import PretrainSpec
@@ -30,7 +29,7 @@ PAPER_5B = [
 
 
 def test_table_5b_has_the_rows_and_numbers_of_the_paper() -> None:
-    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    layout = read_table_layout("5b")
     rows: list[object] = [
         (row.get("label"), row["predictor"], row["target"], row["beta"], layout.paper[str(row["cell"])][TOP1].mean)
         for row in layout.rows
@@ -40,7 +39,7 @@ def test_table_5b_has_the_rows_and_numbers_of_the_paper() -> None:
 
 
 def test_the_labels_of_a_row_match_its_objective() -> None:
-    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    layout = read_table_layout("5b")
     rows = {row["cell"]: row for row in layout.rows}
     for replicate in expand_table("5b", "imagenet", 1).replicates:
         assert isinstance(replicate.encoder, PretrainSpec)
@@ -77,16 +76,14 @@ SUMS = {
 @pytest.mark.parametrize("table", SUMS)
 def test_the_papers_numbers_add_up(table: str) -> None:
     """Check how many of the paper's numbers each table layout contains, and their sum, to find typing errors."""
-    cells = declared_cell_ids(table) if table in table_ids() else ()
-    numbers = [number for told in read_table_layout(table, cells).paper.values() for number in told.values()]
+    numbers = [number for told in read_table_layout(table).paper.values() for number in told.values()]
     assert (len(numbers), round(sum(number.mean for number in numbers), 3)) == SUMS[table]
     assert not any(number.half_range for number in numbers)
 
 
 def test_a_number_that_two_tables_print_is_equal_in_both() -> None:
     named = ("1a", "1b", "4a", "4b", "7", "9", "11", "12")
-    cells = {table: declared_cell_ids(table) if table in table_ids() else () for table in named}
-    numbers = {table: read_table_layout(table, cells[table]).paper for table in named}
+    numbers = {table: read_table_layout(table).paper for table in named}
     for short, long in (("4a", "11"), ("4b", "12")):
         assert numbers[short].items() <= numbers[long].items()
     for table, cell, nine, seven in (
@@ -148,19 +145,19 @@ def test_a_mistake_in_a_layout_is_refused_with_its_line(
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
     with raises_naming(ConfigError, f"tables/table{table}.yaml:{line}", *names.split()):
-        read_table_layout(table, declared_cell_ids(table))
+        read_table_layout(table)
 
 
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_every_cell_has_its_own_name(table: str) -> None:
-    names = read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ()).cell_names().values()
+    names = read_table_layout(table).cell_names().values()
     assert len(set(names)) == len(names)
     assert all(names)
 
 
 def test_a_cell_is_named_by_its_unique_label_or_else_by_all() -> None:
-    names = read_table_layout("19", declared_cell_ids("19")).cell_names()
+    names = read_table_layout("19").cell_names()
     assert names["simclr"] == "SimCLR"
     assert mentions(names["nopred_sg_beta0"], "BYOL w/o both", "predictor", "stop gradient", "β 0")
-    batches = read_table_layout("16", declared_cell_ids("16"))
+    batches = read_table_layout("16")
     assert batches.short_names(["byol_256", "simclr_64", "byol_64"]) == ["batch size 256, BYOL", "batch size 64"]
