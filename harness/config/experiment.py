@@ -628,11 +628,15 @@ def name_best(search: str) -> str:
 
 def table_ids() -> list[str]:
     """Return the ids of all declared tables in the paper's order, such as `5b` for table5b.yaml."""
-    folder = folder_for_kind("tables")
-    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
+    return list_table_files(folder_for_kind("tables"))
 
 
-def table_sort_key(table: str) -> tuple[bool, list[tuple[int, str]]]:
+def list_table_files(folder: Path) -> list[str]:
+    """Return the id of each file table<ID>.yaml in a folder, in the paper's order."""
+    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=_table_sort_key)
+
+
+def _table_sort_key(table: str) -> tuple[bool, list[tuple[int, str]]]:
     """Return a sort key that puts 5b before 14a, and tables that do not start with a number last."""
     parts = [(int(part), "") if part.isdigit() else (0, part) for part in re.findall(r"\d+|\D+", table)]
     return not table[:1].isdigit(), parts

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
 from harness.config.expand import declared_cell_ids
-from harness.config.experiment import table_ids, table_sort_key
+from harness.config.experiment import list_table_files, table_ids
 from harness.config.labels import describe_values
 from harness.config.resolve import list_metric_names
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
@@ -322,9 +322,7 @@ def cells_by_group(row: Row) -> dict[str, str]:
 
 def table_layout_ids() -> list[str]:
     """Return the ids of all tables that can be printed, in the paper's order."""
-    folder = definitions_root() / "tables"
-    ids = [path.stem.removeprefix("table") for path in folder.glob("table*.yaml")]
-    return sorted(ids, key=table_sort_key)
+    return list_table_files(definitions_root() / "tables")
 
 
 def read_table_layout(table: str) -> TableLayout:
