@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, fields, replace
 from functools import cache
-from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
+from typing import Any, NamedTuple
 
 from harness.config.cells import DeclaredCell
 from harness.config.encoders import describe_backbone, read_description
@@ -41,7 +41,7 @@ from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.datasets import dataset_facts, depends_on_folder
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.kinds import find_kinds
-from harness.specs.meanings import list_defaults, list_settings
+from harness.specs.meanings import has_list_type, list_defaults, list_settings
 from harness.specs.metrics import NAMED_METRICS, validation_name
 from harness.specs.pretraining import ADAMS, PretrainSpec
 from harness.specs.pretraining_checks import check_encoder, check_pretrain
@@ -244,11 +244,7 @@ def _build_evaluation(folded: Folded, image_size: int, style: ViewStyle, is_comp
 @cache
 def _list_choices(config_class: type) -> list[str]:
     """Return the settings of which an evaluation tries several values, such as its learning rates."""
-    names = []
-    for name, hint in get_type_hints(config_class).items():
-        if any(get_origin(option) is tuple for option in (hint, *get_args(hint))):
-            names.append(name)
-    return names
+    return [setting.name for setting in fields(config_class) if has_list_type(config_class, setting.name)]
 
 
 def _convert(cls: type, stated: Mapping[str, Any], determined: Mapping[str, Any]) -> Any:

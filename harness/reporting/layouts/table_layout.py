@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field, fields, is_dataclass, replace
-from typing import Any, get_type_hints
+from dataclasses import dataclass, field, replace
 
 from harness.config.expand import declared_cell_ids
 from harness.config.experiment import list_table_files, table_ids
@@ -15,6 +14,7 @@ from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.specs.kinds import get_metric
+from harness.specs.meanings import list_settings
 from harness.specs.metrics import is_test_metric
 from harness.specs.pretraining import PretrainSpec
 
@@ -440,15 +440,8 @@ def _check_columns(layout: TableLayout, document: YamlDocument) -> None:
         if pivot and GROUP_LABEL not in pivot:
             raise document.error(key, f"needs the column '{GROUP_LABEL}'")
     for name, setting in layout.settings.items():
-        if not _is_field(PretrainSpec, setting.partition("[")[0]):
+        if setting.partition("[")[0] not in list_settings(PretrainSpec):
             raise document.error(f"settings.{name}", f"'{setting}' is not a pretraining setting")
-
-
-def _is_field(cls: Any, dotted: str) -> bool:
-    name, _, rest = dotted.partition(".")
-    if not is_dataclass(cls) or name not in (field.name for field in fields(cls)):
-        return False
-    return not rest or _is_field(get_type_hints(cls)[name], rest)
 
 
 def _check_known(name: str, known: Collection[str], what: str, document: YamlDocument, key: str) -> None:
