@@ -37,7 +37,7 @@ from harness.specs.run_key import run_key, to_json_value
 from harness.study import running, sync
 from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.records import Record, RunsFolder
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 from harness.tracking.sqlite_file import find_sqlite_file
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
@@ -138,9 +138,7 @@ def _copied_databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 @pytest.fixture
 def without_mlflow(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let reports read the records alone, because importing MLflow takes seconds."""
-    monkeypatch.setattr(
-        "harness.study.study.sync_results", lambda _tables, _runs, site: read_results(site.runs, warn=print)
-    )
+    monkeypatch.setattr("harness.study.study.sync_results", lambda _tables, _runs, site: Results(site.runs))
 
 
 @pytest.fixture

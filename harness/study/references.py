@@ -60,7 +60,7 @@ from harness.specs.run_key import run_key
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
 from harness.tracking.records import FINISHED_STATES, SPEC_FILE, STATE_FILE, RunsFolder, read_spec, snapshot_file
-from harness.tracking.results import Results, read_results
+from harness.tracking.results import Results
 from harness.tracking.snapshots import Snapshot, list_snapshots, suggest_training_again
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
         whole = expand_table(name, profile)
         rows = {one.row for one in whole.declared.values()}
         if cell not in whole.cells and (cell == BEST_CELL or cell in rows):
-            results = read_results(read_site().runs, (), warn=print_notice)
+            results = Results(read_site().runs)
             cell = find_best_cell(limit_seeds(whole, results), cell, results)
     if len(rest) == 1:
         return expand_table(name, profile, cell=cell)

@@ -54,7 +54,7 @@ from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.inputs import needs_rescoring
 from harness.tracking.records import Record, RecordError
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 
 
 def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
@@ -155,7 +155,7 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
 
 def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set[str]) -> None:
     """Write the tables from the results so far, and announce when a table's first seed is complete."""
-    tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
+    tables = build_tables(selection, Results(site.runs), PreparedDatasets())
     folders = find_folders(selection, selection.profile)
     for name in selection.tables:
         table = tables[name]

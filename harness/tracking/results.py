@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -47,9 +47,9 @@ class Results:
 
     """
 
-    def __init__(self, runs: RunsFolder | None = None, copies: Mapping[str, Copy] | None = None, uri: str = "") -> None:
+    def __init__(self, runs: RunsFolder | None = None, uri: str = "") -> None:
         self.runs = runs
-        self.copies = dict(copies or {})
+        self.copies: dict[str, Copy] = {}
         self.uri = uri
         self.unreadable: set[str] = set()
         self._local_records: dict[str, Record | None] = {}
@@ -143,7 +143,7 @@ class Results:
         return self.runs.attempt_folder(key) if self.runs else None
 
 
-def read_results(runs: RunsFolder, keys: Iterable[str] = (), *, warn: Callable[[str], None]) -> Results:
+def read_results(runs: RunsFolder, keys: Iterable[str], *, warn: Callable[[str], None]) -> Results:
     """Return the results in the local records; `warn` gets a message for each of `keys` that cannot be read."""
     results = Results(runs)
     for key in keys:

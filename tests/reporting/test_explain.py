@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.config.expand import expand_table
 from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.records import Record, RunsFolder
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 from tests.support.memory_store import MemoryStore, make_record
 from tests.support.messages import mentions
 
@@ -35,7 +35,7 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
             flags={"collapsed": False},
         )
         runs.write(record)
-    facts = explain_cell(expansion, "byol", read_results(runs, warn=print))
+    facts = explain_cell(expansion, "byol", Results(runs))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )

@@ -14,7 +14,7 @@ from harness.reporting.notes import MEANINGS, compare_collapses, list_warnings
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
-from harness.tracking.results import Results, read_results
+from harness.tracking.results import Results
 from tests.reporting.conftest import change_numbers, expanded, layout_of, named_cells, notes_lost
 from tests.support.memory_store import MemoryStore, make_record
 from tests.support.messages import mentions
@@ -45,7 +45,7 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
     for replicate in expansion.replicates:
         packages = [f"einops==0.{replicate.seed}", f"numpy=={version('numpy')}"]
         write(replicate.encoder, "done", environment={"packages": packages})
-    collected = read_results(runs, (), warn=pytest.fail)
+    collected = Results(runs)
     lines = note_lines(build_table(table().layout, expansion, collected))
     assert any(mentions(line, "einops", "0.0", "0.1", "BYOL") for line in lines)
     assert "numpy" not in str(lines)
@@ -156,7 +156,7 @@ def test_the_warning_about_a_grid_names_the_chosen_value(
     scores = {"linear_imagenet.top1": 90.0}
     selection = {"chosen": "learning_rate=100.0"}
     write(replicate.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
-    built = build_table(table().layout, expansion, read_results(runs, (), warn=pytest.fail))
+    built = build_table(table().layout, expansion, Results(runs))
     assert any(mentions(line, "BYOL", "learning_rate=100.0") for line in list_warnings(built))
 
 

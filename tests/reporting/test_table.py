@@ -96,7 +96,9 @@ def _record(key: str, told: Told, started: float) -> Record:
 
 
 def _read(world: Mapping[str, Told | None]) -> Results:
-    return Results(None, {key: Copy(_record(key, told, 1_000.0), "", "") for key, told in world.items() if told})
+    results = Results()
+    results.copies = {key: Copy(_record(key, told, 1_000.0), "", "") for key, told in world.items() if told}
+    return results
 
 
 def _fate(told: list[Told | None]) -> str:

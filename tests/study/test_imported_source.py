@@ -27,7 +27,7 @@ from harness.study.references import resolve_encoder
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.records import FEATURES_FOLDER, RunsFolder, write_spec
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
 from harness.training.loop import Stopped
 from tests.support.messages import raises_naming
@@ -123,7 +123,7 @@ def test_saved_and_exported_experiments_keep_their_keys(module: str) -> None:
     Path("editable/later.py").touch()
     saved = expand_table("saved", "laptop")
     assert {one.pretraining.objective.method.sha256 for one in saved.replicates if one.pretraining} == {sha256}
-    results = read_results(read_site().runs, (), warn=pytest.fail)
+    results = Results(read_site().runs)
     write_results_file(Path("results.json"), results, (), "c", pack_definitions([saved.name]))
     assert {run.key for run in Study("saved", source=Path("results.json")).plan().todo} == set(saved.runs())
 

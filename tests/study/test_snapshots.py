@@ -20,7 +20,7 @@ from harness.study.job import open_job, write_job
 from harness.study.search import declare_best
 from harness.tracking.mlflow_rows import describe_view
 from harness.tracking.records import Record, RunsFolder, snapshot_file
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import read_plan, read_weights, run_here
@@ -170,7 +170,7 @@ def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..
     study.save(study.plan().plan)
     (trials,) = study.selection.expansions
     finish(write, "epochs", dict.fromkeys(trials.cells, 50.0))
-    best = declare_best(study.experiments[0], trials, read_results(runs, warn=print))
+    best = declare_best(study.experiments[0], trials, Results(runs))
     winners = harness.Study(best)
     winners.save(winners.plan().plan)
     first, second = expand_table(best.name, "laptop").cells

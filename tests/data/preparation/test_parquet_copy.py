@@ -21,7 +21,7 @@ from harness.specs.datasets import accepts_copy, dataset_facts
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.records import write_spec
-from harness.tracking.results import read_results
+from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
 from tests.support import GOLDEN_FOLDER
 from tests.support.datasets import READ_FROM_FILES, forget_datasets
@@ -131,7 +131,7 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     forget_datasets()  # as in a worker
     execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
     file = own_checkout / "results.json"
-    results = read_results(runs, (), warn=print)
+    results = Results(runs)
     write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()
