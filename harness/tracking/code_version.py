@@ -8,7 +8,6 @@ memory estimates are ignored. Dataset readers are excluded, because a run record
 from __future__ import annotations
 
 import ast
-import hashlib
 import json
 import os
 import re
@@ -30,7 +29,7 @@ from harness.specs.base import RunSpec, Spec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import is_public, original_facts
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import Record, RunsFolder, digest_json
 
 # A pattern names a module, or a package with all its modules. A leading `!` excludes; the last match wins.
 SHARED_FILES = (
@@ -69,7 +68,7 @@ MOST_NAMED_FILES = 3
 
 def code_digest(spec: RunSpec) -> str:
     """Return the digest of the installed code that computes a run; a selection run uses its candidates' digest."""
-    return _digest(hash_code(spec))
+    return digest_json(hash_code(spec))
 
 
 def hash_code(spec: RunSpec) -> dict[str, str]:
@@ -79,7 +78,7 @@ def hash_code(spec: RunSpec) -> dict[str, str]:
 
 def digest_feature_code() -> str:
     """Return the digest of the code that computes cached features, which is the same for all evaluations."""
-    return _digest(hash_files(PACKAGE_FOLDER, list_evaluation_patterns()))
+    return digest_json(hash_files(PACKAGE_FOLDER, list_evaluation_patterns()))
 
 
 def list_evaluation_patterns() -> tuple[str, ...]:
@@ -218,11 +217,7 @@ def _hash_facts(dataset: str) -> dict[str, str]:
     """Hash the metadata that a dataset's reader declares; for custom datasets, the run key already covers it."""
     if not is_public(dataset):
         return {}
-    return {f"the facts of {dataset}": _digest(asdict(original_facts(dataset)))}
-
-
-def _digest(content: object) -> str:
-    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:16]
+    return {f"the facts of {dataset}": digest_json(asdict(original_facts(dataset)))}
 
 
 def _code_file(runs: RunsFolder, digest: str) -> Path:

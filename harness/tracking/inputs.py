@@ -19,7 +19,6 @@ Only recorded digests are compared, so no weights or images are read.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from collections import Counter
@@ -40,6 +39,7 @@ from harness.tracking.records import (
     SPEC_FILE,
     Record,
     RunsFolder,
+    digest_json,
     read_spec,
 )
 
@@ -116,8 +116,8 @@ def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
     """
     files = {name: file["content"] for name, file in manifest["files"].items() if name.endswith(".beton")}
     lists = {name: listed["sha256"] for name, listed in manifest["lists"].items()}
-    training = _digest([files["train.beton"], lists.pop("train"), lists.pop("valid")])
-    testing = _digest([files.get("test.beton", ""), lists.pop("test")])  # images without labels have no test file
+    training = digest_json([files["train.beton"], lists.pop("train"), lists.pop("valid")])
+    testing = digest_json([files.get("test.beton", ""), lists.pop("test")])  # images without labels have no test file
     parts = {"train": training, "test": testing, **{name: sha256[:16] for name, sha256 in lists.items()}}
     return {_name_dataset_part(manifest, part): digest for part, digest in parts.items()}
 
@@ -159,7 +159,7 @@ def output_digest(record: Record) -> str:
     """
     if record.kind == "pretrain" and record.state == "done":
         return record.output
-    return _digest([record.state, record.results, record.output])
+    return digest_json([record.state, record.results, record.output])
 
 
 class InputCheck:
@@ -240,7 +240,3 @@ def needs_rescoring(runs: RunsFolder, record: Record, check: InputCheck | None =
     if not check.list_outdated_scores(record):
         return False
     return shared_path_exists(runs.attempt_folder(record.key) / CLASSIFIER_FILE)
-
-
-def _digest(content: object) -> str:
-    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:16]

@@ -226,8 +226,7 @@ class RunsFolder:
 
     def check_file(self, folder: str, facts: Mapping[str, object]) -> Path:
         """Return the file in the results directory that caches a check's result for all runs with these facts."""
-        digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
-        return self.path.parent / folder / f"{digest}.json"
+        return self.path.parent / folder / f"{digest_json(facts)}.json"
 
     def read(self, key: str) -> Record | None:
         """Return the record of a run, or None if the run was never started."""
@@ -275,9 +274,12 @@ def attempt_number(folder: Path) -> int:
 
 
 def add_checksum(record: Record) -> dict[str, Any]:
-    """Return the content of a record's file."""
+    """Return the content of a record's file.
+
+    The checksum covers the values in the file, so that fields which are added to `Record` later do not change it.
+    """
     values = json.loads(json.dumps(asdict(record)))  # round-trip, so that keys sort as strings, as they do when read
-    return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
+    return {**values, CHECKSUM_FIELD: digest_json(values)}
 
 
 def read_record_file(path: Path) -> Record | None:
@@ -292,7 +294,7 @@ def read_record_file(path: Path) -> Record | None:
         values = json.loads(content)
         checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
         record = from_dict(Record, values)
-        if checksum != _compute_checksum(values):
+        if checksum != digest_json(values):
             raise ValueError("checksum mismatch: the file has changed, or another version of the harness wrote it")
     except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
         raise RecordError(
@@ -302,9 +304,9 @@ def read_record_file(path: Path) -> Record | None:
     return record
 
 
-def _compute_checksum(values: dict[str, Any]) -> str:
-    """Return a hash of the values in a file, so that fields which are added to `Record` later do not change it."""
-    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
+def digest_json(content: object) -> str:
+    """Return a short hash of JSON data, which does not depend on the order of its keys."""
+    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:16]
 
 
 # The file of a spec
