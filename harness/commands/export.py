@@ -8,7 +8,6 @@ from pathlib import Path
 from harness.commands.arguments import add_profile
 from harness.config.encoders import find_image_size
 from harness.core.errors import ConfigError
-from harness.core.files import shared_path_exists
 from harness.core.text import pluralize, print_line
 from harness.planning.site import read_site
 from harness.specs.base import Spec
@@ -23,7 +22,7 @@ from harness.study.references import (
     warn_if_outdated,
 )
 from harness.study.sharing import export_results
-from harness.tracking.records import SPEC_FILE, read_spec
+from harness.tracking.records import read_spec
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -72,7 +71,7 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     snapshot = find_snapshot(reference, profile)
     if names_run(reference):
         key = snapshot.key if snapshot else find_named_run(reference, profile)
-        if not shared_path_exists(site.runs.run_folder(key) / SPEC_FILE):
+        if not site.runs.has_spec(key):
             problem = f"{reference} was not trained with the {profile} profile (run {key})"
             raise ConfigError(problem, "name its profile with --profile, or run it first")
         spec: Spec = read_spec(site.runs, key)

@@ -59,7 +59,7 @@ from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.specs.run_key import run_key
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
-from harness.tracking.records import FINISHED_STATES, SPEC_FILE, STATE_FILE, RunsFolder, read_spec, snapshot_file
+from harness.tracking.records import FINISHED_STATES, STATE_FILE, RunsFolder, read_spec, snapshot_file
 from harness.tracking.results import Results
 from harness.tracking.snapshots import Snapshot, list_snapshots, suggest_training_again
 
@@ -273,7 +273,7 @@ def find_named_run(reference: str, profile: str) -> str:
 
 def locate_weights(key: str, runs: RunsFolder) -> tuple[str, int]:
     """Return the run that has the weights which a run trains or evaluates, and their epoch; 0 for the final encoder."""
-    if not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+    if not runs.has_spec(key):
         return key, 0
     spec: Spec = read_spec(runs, key)
     if isinstance(spec, ImportedEncoderSpec):
@@ -326,7 +326,7 @@ def _list_run_snapshots(address: str, profile: str) -> dict[int, Snapshot]:
     """Return the snapshots of a run by epoch, with the final encoder last; raise ConfigError if it has no snapshots."""
     runs = read_site().runs
     key, _ = locate_weights(find_named_run(address, profile), runs)
-    if not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+    if not runs.has_spec(key):
         raise ConfigError(f"{address} was not trained with the {profile} profile", "run it with --snapshot-every N")
     spec = read_spec(runs, key, EncoderSpec)
     if not isinstance(spec, PretrainSpec):
@@ -401,7 +401,7 @@ def _find_run_encoder(reference: str, profile: str) -> str:
     """Return the key of the encoder of one of our runs; raise ConfigError if it does not exist yet."""
     runs = read_site().runs
     key = find_named_run(reference, profile)
-    if (runs.run_folder(key) / "spec.json").exists():
+    if runs.has_spec(key):
         key = find_encoder_key(read_spec(runs, key)) or key
         is_untrained = read_spec(runs, key, EncoderSpec).initial_seed is not None
         if is_untrained or shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
@@ -523,7 +523,7 @@ def load_named_method(reference: str, profile: str) -> Method:
         raise ConfigError(f"{reference} is a snapshot, which has only the encoder", "`harness.load_encoder` loads it")
     runs = read_site().runs
     key = find_named_run(reference, profile)
-    if shared_path_exists(runs.run_folder(key) / "spec.json"):
+    if runs.has_spec(key):
         key = find_encoder_key(read_spec(runs, key)) or key
         if not isinstance(read_spec(runs, key), PretrainSpec):
             raise ConfigError(f"{reference} was not pretrained here", "`harness.load_encoder` loads its encoder")

@@ -34,7 +34,7 @@ from harness.study.references import (
 )
 from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.inputs import InputCheck
-from harness.tracking.records import FINISHED_STATES, SPEC_FILE, RecordError, RunsFolder, read_spec
+from harness.tracking.records import FINISHED_STATES, RecordError, RunsFolder, read_spec
 from harness.tracking.results import Results
 from harness.tracking.run_index import list_seeds, name_indexed_runs, read_index
 from harness.tracking.snapshots import list_snapshots, suggest_training_again
@@ -52,7 +52,7 @@ def refer_to_run(reference: str, profile: str, *, every_seed: bool) -> str:
     keys, epoch = list_named_runs(address, profile)
     if not every_seed:
         keys = dict(list(keys.items())[:1])
-    started = [key for key in keys.values() if shared_path_exists(runs.run_folder(key) / SPEC_FILE)]
+    started = [key for key in keys.values() if runs.has_spec(key)]
     spec = read_spec(runs, started[0]) if started else None
     if not isinstance(spec, PretrainSpec) or suffix == ALL_SNAPSHOTS:
         # an untrained or imported encoder has no run to refer to; in any other case, this says what is wrong

@@ -195,6 +195,10 @@ class RunsFolder:
             raise RecordError(f"'{key[:40]}' is not a run key; use letters and digits, such as 0f3ad01f0f63a985")
         return self.path / key
 
+    def has_spec(self, key: str) -> bool:
+        """Return whether any host has written the spec of a run or an encoder."""
+        return shared_path_exists(self.run_folder(key) / SPEC_FILE)
+
     def attempt_folder(self, key: str) -> Path:
         """Return the folder of a run's last attempt, which holds the results; without attempts, the run's folder."""
         folder = self.run_folder(key)
