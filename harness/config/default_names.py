@@ -16,9 +16,16 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from harness.config.experiment import DISPLAY_KEYS, ENCODER_KEYS, Experiment, is_reserved_name, is_valid_name
+from harness.config.experiment import (
+    DISPLAY_KEYS,
+    ENCODER_KEYS,
+    Experiment,
+    find_saved_file,
+    is_reserved_name,
+    is_valid_name,
+)
 from harness.config.method_names import list_methods
-from harness.config.names import EXPERIMENT_FILE, map_files, map_values, short_name
+from harness.config.names import map_files, map_values, short_name
 from harness.config.site_settings import experiments_folder
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, shared_path_exists, write_user_file
@@ -137,8 +144,7 @@ def _find_command(name: str) -> str | None:
     """Return the hash of the command that a name belongs to; "" if that is unknown, and None if the name is free."""
     if owner := _read_owner(name):
         return owner.command
-    folder = experiments_folder() / name
-    return "" if shared_path_exists(folder) and shared_path_exists(folder / EXPERIMENT_FILE) else None
+    return "" if find_saved_file(name) else None
 
 
 @contextmanager

@@ -594,14 +594,19 @@ def find_experiment(name: str) -> Experiment:
     return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
 
 
+def find_saved_file(name: str) -> Path | None:
+    """Return the file that defines a saved experiment; None if there is no such experiment."""
+    file = experiments_folder() / name / EXPERIMENT_FILE
+    return file if shared_path_exists(file.parent) and shared_path_exists(file) else None
+
+
 def read_saved(name: str) -> Experiment | None:
     """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
-    folder = experiments_folder() / name
-    if not (_NAME.fullmatch(name) and shared_path_exists(folder) and shared_path_exists(folder / EXPERIMENT_FILE)):
+    if not (_NAME.fullmatch(name) and (file := find_saved_file(name))):
         return None
     remember_datasets(read_saved_datasets(name))
     try:
-        return replace(read_experiment(folder / EXPERIMENT_FILE), name=name).with_origin(was_saved=True)
+        return replace(read_experiment(file), name=name).with_origin(was_saved=True)
     except ConfigError as error:
         raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
 

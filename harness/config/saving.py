@@ -22,6 +22,7 @@ from harness.config.experiment import (
     DISPLAY_KEYS,
     Experiment,
     Imports,
+    find_saved_file,
     format_yaml,
     name_best,
     read_experiment,
@@ -121,8 +122,8 @@ def experiment_folder(experiment: Experiment, variant: str) -> Path:
 
 def list_changes(experiment: Experiment) -> list[str] | None:
     """Return the keys in which an experiment differs from its saved definition, or None if it was never saved."""
-    file = experiments_folder() / experiment.name / EXPERIMENT_FILE
-    if not (shared_path_exists(file.parent) and shared_path_exists(file)):
+    file = find_saved_file(experiment.name)
+    if file is None:
         return None
     now = FileCopies(experiment.origin.imports).add_files(experiment.to_dict())
     try:
@@ -159,8 +160,7 @@ def list_own_texts(experiment: Experiment) -> list[str]:
     """
     texts = {key: text for key, text in experiment.display.texts.items() if text}
     saved: Collection[str] = ()
-    file = experiments_folder() / experiment.name / EXPERIMENT_FILE
-    if texts and shared_path_exists(file.parent) and shared_path_exists(file):
+    if texts and (file := find_saved_file(experiment.name)):
         with suppress(ConfigError):  # trust nothing in a damaged definition
             saved = read_experiment(file).display.texts.values()
     return [text for key, text in texts.items() if text in saved or experiment.origin.places.get(key) in _TEXT_OPTIONS]
