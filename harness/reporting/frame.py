@@ -134,7 +134,7 @@ def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
         spec = replicate.pretraining
         if spec is None or results.state(replicate.encoder_key) in ("pending", OUTDATED):
             continue
-        images = dataset_facts(spec.data.dataset).images(spec.data.split)
+        images = spec.images
         for point in results.curve(replicate.encoder_key):
             epoch = point.step * spec.schedule.batch_size / images
             for metric, value in point.metrics.items():

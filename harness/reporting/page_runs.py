@@ -21,7 +21,6 @@ from harness.reporting.table import Table
 from harness.reporting.text_table import format_signs
 from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
-from harness.specs.datasets import dataset_facts
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
@@ -252,7 +251,7 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
 
 def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict[str, list[tuple[float, float]]]:
     """Return the epochs and finite values of each metric that the page offers, by its title."""
-    images = dataset_facts(spec.data.dataset).images(spec.data.split)
+    images = spec.images
     term_prefix = f"pretrain.{TERM_PREFIX}"
     values_by_title: dict[str, dict[float, float]] = {}
     for report in reports:

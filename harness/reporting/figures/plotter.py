@@ -18,7 +18,6 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.colours import choose_colour
 from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
 from harness.reporting.table import Table
-from harness.specs.datasets import dataset_facts
 from harness.tracking.results import Results
 
 # `of` is ours or paper, and `row` is the name of the cell's row in its table. `form` is points, curve, beyond (one
@@ -210,7 +209,7 @@ class Plotter:
         spec = first.pretraining
         if spec is None or record is None or self._results.state(record.key) != "done":
             return {}
-        epochs_per_update = spec.schedule.batch_size / dataset_facts(spec.data.dataset).images(spec.data.split)
+        epochs_per_update = spec.schedule.batch_size / spec.images
         counted = [moment for moment in record.directions if any(moment.counts)]
         return {f"{round(moment.update * epochs_per_update, 1):g}": moment.counts for moment in counted}
 
