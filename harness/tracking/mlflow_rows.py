@@ -230,7 +230,8 @@ def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dic
     for record in finished:
         ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
         for metric, value in list_scores(record).items():
-            if is_test_metric(metric) and _hides_test_results(expansion):
+            # sorting a sweep by a test metric would select on the test split
+            if is_test_metric(metric) and not expansion.shows_all_test_results:
                 continue
             column = _name_score(metric)
             scores[column] = Metric(column, value, ended_unix_ms, 0)
@@ -244,12 +245,6 @@ def _name_score(metric: str) -> str:
 def _name_metric(name: str) -> str:
     """Replace the characters that MLflow refuses, as in a custom method's `acc@1`."""
     return re.sub(r"[^\w./: -]", "_", name)
-
-
-def _hides_test_results(expansion: ExpandedTable) -> bool:
-    """Return whether to omit test metrics, because sorting a sweep by them would select on the test split."""
-    experiment = expansion.experiment
-    return experiment.display.test == "none" or (experiment.display.test != "all" and expansion.has_rivals)
 
 
 def _measure_log(log: MetricLog) -> int:
@@ -365,7 +360,7 @@ def describe_view(expansion: ExpandedTable) -> str:
     """
     replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()  # one for each cell
     metrics = [replicate.validation_metric for replicate in replicates]
-    if not _hides_test_results(expansion):
+    if expansion.shows_all_test_results:
         metrics += [replicate.test_metric for replicate in replicates]
     metrics = [metric for metric in dict.fromkeys(metrics) if metric]
     if not metrics:
