@@ -16,7 +16,7 @@ from harness.core.paths import definitions_root
 from harness.reporting.csv_files import join_rows
 from harness.reporting.latex import escape_latex
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.markdown import escape_markdown
+from harness.reporting.markdown import escape_markdown, join_columns, pad_column
 from harness.reporting.statistics import INTERVAL_NAME, CellNumber, Difference, Verdict, qualify_verdict
 from harness.reporting.table import Table
 
@@ -238,17 +238,9 @@ def render_findings_csv(judgements: Sequence[Judgement]) -> str:
 
 
 def render_findings_markdown(judgements: Sequence[Judgement], profile: str) -> str:
-    rows = [list(HEADINGS)]
-    for judgement in judgements:
-        texts = format_judgement(judgement)
-        rows.append([escape_markdown(text) for text in texts])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    rows.insert(1, ["-" * width for width in widths])
-    lines = [f"**{escape_markdown(caption_findings(profile))}**", ""]
-    for row in rows:
-        padded = map(str.ljust, row, widths)
-        lines.append(f"| {' | '.join(padded)} |")
-    return "\n".join([*lines, "", LEGEND, ""])
+    rows = [HEADINGS, *map(format_judgement, judgements)]
+    columns = [pad_column(heading, map(escape_markdown, texts)) for heading, *texts in zip(*rows, strict=True)]
+    return f"**{escape_markdown(caption_findings(profile))}**\n\n{join_columns(columns)}\n\n{LEGEND}\n"
 
 
 def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:

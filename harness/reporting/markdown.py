@@ -20,11 +20,10 @@ _COMMAND = re.compile(r"(`harness [\w -]+`)")  # the notes show a command as cod
 def render_markdown(table: Table) -> str:
     """Return a table with its caption above and its legend below."""
     labels, numbers = list_columns(table)
-    columns = [_pad_column(column, map(_render_entry, column.entries)) for column in labels]
-    columns += [_pad_column(column, _align_points(column)) for column in numbers]
-    rows = [f"| {' | '.join(cells)} |" for cells in zip(*columns, strict=True)]
+    columns = [pad_column(column.title, map(_render_entry, column.entries)) for column in labels]
+    columns += [pad_column(column.title, _align_points(column)) for column in numbers]
 
-    paragraphs = [f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}", "\n".join(rows)]
+    paragraphs = [f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}", join_columns(columns)]
     if legend := [*legend_lines(table), *_cite_quoted_numbers(table)]:
         paragraphs.append("  \n".join(map(escape_markdown, legend)))
     return "\n\n".join(paragraphs) + "\n"
@@ -44,9 +43,14 @@ def _cite_quoted_numbers(table: Table) -> Iterator[str]:
         yield f"Sources: {', '.join(cited)}."
 
 
-def _pad_column(column: Column, texts: Iterable[str]) -> list[str]:
+def join_columns(columns: Iterable[list[str]]) -> str:
+    """Return the lines of a table with these padded columns."""
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in zip(*columns, strict=True))
+
+
+def pad_column(heading: str, texts: Iterable[str]) -> list[str]:
     """Return the heading, the rule and the texts of a column, all of one width."""
-    cells = [escape_markdown(column.title), *texts]
+    cells = [escape_markdown(heading), *texts]
     width = max(map(len, cells))
     cells.insert(1, "-" * width)
     return [cell.ljust(width) for cell in cells]
