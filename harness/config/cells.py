@@ -76,7 +76,6 @@ class DeclaredCell:
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
-    varied: bool = True
     trial: int = 0
     combination: Mapping[str, Any] = field(default_factory=dict)
     repeats: str = ""
@@ -166,7 +165,6 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
         untrained=entry.untrained,
         imported=entry.imported,
         seeds=entry.seeds,
-        varied=entry.varied,
     )
 
 
@@ -217,7 +215,7 @@ def vary_rows(
     unvaried = []
     for plain_row in rows:
         row = apply_fixed_values(experiment, plain_row)
-        combinations = _list_combinations(experiment, row.name) if row.varied else []
+        combinations = _list_combinations(experiment, row.name)
         if not any(combinations):
             unvaried.append(row)
             continue

@@ -72,7 +72,6 @@ class CellEntry:
         imported: a trained encoder, which is evaluated instead of training the recipe.
         seeds: the number of seeds to use, starting with the table's first seed; None for all seeds.
         method: `byol`, `simclr`, or the Python file of a custom method, which changes the recipe.
-        varied: whether the experiment's `grid` and `paired` apply; if not, the cell is a baseline for the others.
 
     """
 
@@ -86,7 +85,6 @@ class CellEntry:
     imported: str | None = None
     seeds: int | None = None
     method: str | None = None
-    varied: bool = True
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -146,8 +146,6 @@ def _find_reason(name: str, spec: PretrainSpec) -> str:
 
 def refuse_ineffective_grids(experiment: Experiment, cells: Sequence[DeclaredCell]) -> None:
     """Raise ConfigError if all values of a varied setting give the same runs."""
-    if not any(cell.varied for cell in cells):
-        return
     effective = set().union(*(cell.combination for cell in cells))
     for setting in experiment.varied:
         if setting not in effective:

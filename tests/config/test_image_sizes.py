@@ -70,8 +70,9 @@ def test_an_evaluation_inherits_the_image_size(evaluation: str, profile: str) ->
 
 def test_each_cell_has_its_own_size() -> None:
     """Check that cells which share an evaluation do not share its size, whether a grid or a recipe changes it."""
-    cells = [{"id": "byol"}, {"id": "raft", "recipe": "raft_r18_300ep", "varied": False}]
-    write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": [64, 128]}, cells=cells)
+    cells = [{"id": "byol"}, {"id": "raft", "recipe": "raft_r18_300ep"}]
+    sizes = [{"data.image_size": 64}, {"data.image_size": 128}]
+    write_sweep(recipe="byol_r50_300ep", row_combinations={"byol": sizes}, cells=cells)
     assert evaluated_sizes("imagenet") == [64, 128, 96]
 
 

@@ -81,7 +81,7 @@ def test_a_few_values_that_would_crowd_get_equal_distances(write: Write, drawn: 
 @pytest.mark.slow
 def test_baselines_are_lines_and_an_unknown_formula_is_drawn_as_text(write: Write, drawn: list[Figure]) -> None:
     Path("mine.yaml").write_text(
-        "cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: $\\x$, objective.tau_base: $\\y$}\n"
+        "cells: [{id: byol}, {id: baseline, method: simclr}]\nlabels: {baseline: $\\x$, objective.tau_base: $\\y$}\n"
     )
     declare(["sweep", "mine.yaml", *TAU, "--name", "mine"])
     finish(write, "mine", {"byol-tau_base0.9": 60.0, "byol-tau_base0.99": 70.0, "baseline": 65.0, "untrained": 40.0})
