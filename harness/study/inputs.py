@@ -12,7 +12,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from harness.config.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
 from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input, read_saved
@@ -142,8 +142,7 @@ class Importer:
         labelled = sources.get("evaluate_on")
         if labelled is None and data.get("evaluate") not in (NO_EVALUATION, [NO_EVALUATION]):
             labelled = images
-        prepared = _prepare_folders(images, labelled, data_folder(), self.say)
-        datasets = {"data": prepared.dataset, "evaluate_on": str(prepared.labelled)}
+        datasets = _prepare_folders(images, labelled, data_folder(), self.say)
         return {key: datasets[key] for key in sources}
 
 
@@ -185,36 +184,29 @@ def _needs_import(reference: str) -> bool:
     return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_run(reference)
 
 
-class PreparedImages(NamedTuple):
-    """The datasets for pretraining and for evaluation."""
-
-    dataset: str
-    labelled: str | None
-
-
-def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
-    """Prepare the pretraining and evaluation data. If they are the same, pretraining excludes the test images."""
+def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Say) -> dict[str, str]:
+    """Prepare the datasets for `IMAGE_KEYS`. If both are the same, pretraining excludes the test images."""
     for source in filter(None, (images, labelled)):
         is_dataset = find_dataset(source.removeprefix(DATASET_PREFIX), directory)
         if not (is_dataset or os.path.isdir(source) or source.endswith(".parquet")):
             refuse_ffcv_files(Path(source))
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
             raise DataError(f"{source} is neither a folder nor a dataset", remedy)
-    tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None
-    if tested and not tested.classes:
+    if labelled is None:
+        return {"data": _open_images(images, directory, say, no_labels=True).manifest.dataset}
+    tested = _open_images(labelled, directory, say, no_labels=False)
+    if not tested.classes:
         raise DataError(
             f"{labelled}: these images have no labels to evaluate on",
             "use one subfolder per class, give labelled images with --evaluate-on, or use --evaluate none",
         )
-    if tested is None:
-        return PreparedImages(_open_images(images, directory, say, no_labels=True).manifest.dataset, None)
-    if labelled and os.path.realpath(labelled) == os.path.realpath(images):
-        return PreparedImages(tested.manifest.dataset, tested.manifest.dataset)
+    if os.path.realpath(labelled) == os.path.realpath(images):
+        return dict.fromkeys(IMAGE_KEYS, tested.manifest.dataset)
     trained = _open_images(images, directory, say, no_labels=True)
     if seen := tested.count_test_images_in(trained, "train+valid"):
         problem = f"{seen} test images of {labelled} are also in {images}, so pretraining sees them without labels"
         print_notice(f"{problem}; use the same folder for pretraining and evaluation to exclude them")
-    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset)
+    return {"data": trained.manifest.dataset, "evaluate_on": tested.manifest.dataset}
 
 
 def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dataset:
