@@ -10,7 +10,7 @@ from harness.commands.output import print_json, print_lines
 from harness.core.text import print_notice
 from harness.planning.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
-from harness.study.references import is_run_outdated, resolve_cell, resolve_run_key
+from harness.study.references import resolve_cell, resolve_run_key
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results
 
@@ -32,8 +32,9 @@ def explain(address: str, profile: str, json: bool) -> int:
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
-        facts = asdict(InputCheck(site.runs.read, site.runs.datasets).hide_outdated_scores(record))
-        if is_run_outdated(record.key, site.runs):
+        check = InputCheck(site.runs.read, site.runs.datasets)
+        facts = asdict(check.hide_outdated_scores(record))
+        if check.is_outdated(record):
             facts["state"] = OUTDATED
         text_lines = format_tree(facts, 0)
     if json:

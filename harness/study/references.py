@@ -170,18 +170,14 @@ def suggest_missing_run(address: str, profile: str) -> str:
     return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` runs this cell"
 
 
-def is_run_outdated(key: str, runs: RunsFolder) -> bool:
-    """Return whether the inputs of a finished run have changed since it ran."""
-    record = runs.read(key)
-    return record is not None and InputCheck(runs.read, runs.datasets).is_outdated(record)
-
-
 def warn_if_outdated(key: str, runs: RunsFolder) -> None:
     """Warn if the user loads the weights of an outdated or retired run, which the tables exclude."""
     record = runs.read(key)
-    if record is not None and record.state == "retired":
+    if record is None:
+        return
+    if record.state == "retired":
         print_notice(f"{key} is retired ({record.error}); `harness run` repeats it")
-    elif is_run_outdated(key, runs):
+    elif InputCheck(runs.read, runs.datasets).is_outdated(record):
         print_notice(f"{key} is outdated because its inputs have changed; `harness run` repeats it")
 
 
