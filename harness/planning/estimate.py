@@ -194,8 +194,6 @@ def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
 def announce_work(plan: Plan, say: Say) -> None:
     """Print how many runs a command is about to start, and the estimated time."""
     say(_describe_runs(plan))
-    if not plan.missing:
-        return
     say(_describe_time(plan))
     if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
         say("FFCV is not installed, so JPEG decoding will be slower; install it with `make setup`")

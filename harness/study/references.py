@@ -192,14 +192,12 @@ class NamedEncoder(NamedTuple):
         name: the name of the encoder's description file. Cells refer to it by this name, also in their ids.
         key: the key of the run that holds the weights.
         image_size: the native input size, in pixels.
-        title: the display name in tables.
 
     """
 
     name: str
     key: str
     image_size: int
-    title: str
 
 
 def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
@@ -220,7 +218,7 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
             if cache_file is not None and cache_file == _find_cache_file(reference):
                 write_user_file(cache_file, name.encode(), "set HARNESS_HOME to a writable folder")
     described = read_description(name)
-    return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
+    return NamedEncoder(name, run_key(described.spec), described.image_size)
 
 
 def recall_python_encoder(reference: str) -> str:

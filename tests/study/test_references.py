@@ -19,6 +19,7 @@ from safetensors.torch import load_file
 from torchvision.transforms.functional import normalize
 
 from harness.cli import main
+from harness.config.encoders import read_description
 from harness.config.expand import expand_table
 from harness.config.names import experiment_file_names
 from harness.core.errors import ConfigError
@@ -112,7 +113,8 @@ def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Pa
     write_timm_folder(Path("hub/timm/tiny"), "vit")
     before = set(own_checkout.rglob("*"))
     first = resolve_encoder("timm/tiny", "laptop")
-    assert (first.title, first.image_size, fetched) == ("timm/tiny", 32, ["config.json", "model.safetensors"])
+    title = read_description(first.name).title
+    assert (title, first.image_size, fetched) == ("timm/tiny", 32, ["config.json", "model.safetensors"])
     assert all(path.is_relative_to(read_site().home) for path in set(own_checkout.rglob("*")) - before)
     assert [path.parent.name for path in read_site().home.rglob("*.safetensors")] == [first.key]
     again = (
