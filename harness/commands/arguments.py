@@ -6,25 +6,11 @@ import os
 from argparse import ArgumentParser, ArgumentTypeError
 
 
-def read_default_profile() -> str:
-    return os.environ.get("PROFILE") or "laptop"
-
-
 def add_profile(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--profile",
-        default=read_default_profile(),
+        default=os.environ.get("PROFILE") or "laptop",
         help="scale of the experiments; see `harness list profiles` (default: %(default)s)",
-    )
-
-
-def add_run_address(parser: ArgumentParser) -> None:
-    """Add the argument that identifies a run, and the profile in which to look up a cell."""
-    add_profile(parser)
-    parser.add_argument(
-        "address",
-        metavar="RUN",
-        help="a run key or its prefix, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
     )
 
 

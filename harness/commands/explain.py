@@ -5,7 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from dataclasses import asdict
 
-from harness.commands.arguments import add_json, add_run_address
+from harness.commands.arguments import add_json, add_profile
 from harness.commands.output import print_json, print_lines
 from harness.core.text import print_notice
 from harness.planning.site import read_site
@@ -17,7 +17,12 @@ from harness.tracking.results import read_results
 
 def add_arguments(parser: ArgumentParser) -> None:
     add_json(parser)
-    add_run_address(parser)
+    add_profile(parser)
+    parser.add_argument(
+        "address",
+        metavar="RUN",
+        help="a run key or its prefix, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
+    )
     parser.set_defaults(command=explain)
 
 
