@@ -67,19 +67,20 @@ class Site:
 def read_site() -> Site:
     """Read each setting from the environment, from the site file, or else from the defaults."""
     values = read_site_settings()
+    texts = {key: setting.text for key, setting in values.items()}
     home = home_folder()
     return Site(
         home=home,
         data=data_folder(),
-        tracking_uri=_optional_text(values.get("tracking_uri")) or _local_tracking_uri(home),
-        ray_address=_optional_text(values.get("ray_address")),
+        tracking_uri=texts.get("tracking_uri") or _local_tracking_uri(home),
+        ray_address=texts.get("ray_address"),
         devices=_parse_count(values.get("devices")),
         threads=_parse_count(values.get("threads")),
         gpu_share=_parse_gpu_share(values.get("gpu_share")),
         compiles=requested_compilation(),
         scratch=_parse_scratch(values.get("scratch")),
-        sbatch=_optional_text(values.get("sbatch")),
-        launcher=_optional_text(values.get("launcher")),
+        sbatch=texts.get("sbatch"),
+        launcher=texts.get("launcher"),
     )
 
 
@@ -123,10 +124,6 @@ def _check_folder_writable(folder: Path, shown_as: str, remedy: str) -> None:
         probe.unlink()
     except OSError as error:
         raise ConfigError(f"{shown_as} is not writable ({error.strerror}); {remedy}") from None
-
-
-def _optional_text(setting: SiteSetting | None) -> str | None:
-    return setting.text if setting else None
 
 
 def _local_tracking_uri(home: Path) -> str:
