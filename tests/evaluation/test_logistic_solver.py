@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
@@ -20,6 +21,15 @@ from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
 STRENGTHS = (1e3, 1.0, 1e-2, 1e-6)
+
+
+@pytest.fixture(autouse=True, scope="module", params=["newton", "lbfgs"])
+def method(request: pytest.FixtureRequest) -> Iterator[str]:
+    """Run every test with the method for small models, and with the method for large models."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "lbfgs":
+            patch.setattr(solver, "MAX_NEWTON_WEIGHTS", 0)
+        yield request.param
 
 
 def drawn(images: int, width: int, classes: int, seed: int = 0) -> tuple[Tensor, Tensor]:
@@ -196,7 +206,11 @@ def test_features_of_very_different_scales_reach_the_optimum_or_are_marked(decad
         assert gap < 1e-4 or not fit.converged
 
 
-@pytest.mark.parametrize("kind", ["one huge feature", "nearly collapsed"])
+@pytest.mark.parametrize(
+    ("method", "kind"),
+    [("newton", "one huge feature"), ("lbfgs", "one huge feature"), ("lbfgs", "nearly collapsed")],
+    indirect=["method"],
+)
 def test_a_small_gradient_does_not_hide_a_distant_optimum(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solver, "MAX_ITERATIONS", 100)
     features, labels = drawn(200, 12, 4)
@@ -208,6 +222,14 @@ def test_a_small_gradient_does_not_hide_a_distant_optimum(kind: str, monkeypatch
     assert fit.iterations < 100, "the gradient alone ends the fit"
     assert find_optimum(features, labels, fit).objective < 0.999 * fit.objective
     assert not fit.converged
+
+
+def test_only_small_models_are_fitted_in_a_few_iterations(method: str) -> None:
+    """Cross-validation on a small folder of images makes 225 fits, which take minutes with L-BFGS."""
+    features, labels = drawn(200, 12, 4)
+    (fit,) = fit_regularisation_path(features * torch.logspace(-1, 1, 12), labels, 4, [1e-2])
+    assert fit.converged
+    assert (fit.iterations < 20) == (method == "newton")
 
 
 def test_a_class_without_images_ranks_last() -> None:

@@ -144,6 +144,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     width = encoder.features // 20
     classes = facts.classes // 20
     monkeypatch.setattr(logistic_solver, "MAX_ITERATIONS", 12)
+    monkeypatch.setattr(logistic_solver, "MAX_NEWTON_WEIGHTS", 0)  # L-BFGS, as on a GPU
     torch.manual_seed(0)
     features = torch.randn(images, width)
     tracker = new_tracker()

@@ -27,6 +27,8 @@ MAX_GAP = 1e-4  # a fit has not converged if its objective can provably fall by 
 MAX_ITERATIONS = 2000
 MAX_ROUNDS = 5  # the objective is unknown in advance, so scikit-learn is restarted with smaller tolerances
 FEATURE_NORM = 3.0  # at this typical length of a feature vector, L-BFGS finds the biases as fast as the weights
+# Up to this many weights, Newton's method is faster on a CPU: it needs a few iterations where L-BFGS needs hundreds.
+MAX_NEWTON_WEIGHTS = 1000
 INFINITE_BIAS = 1e30  # finite in float32 too, so that predictions can still be ranked
 
 
@@ -147,12 +149,23 @@ class SoftmaxRegression:
             model.coef_ = model.coef_.diff(dim=0)
             model.intercept_ = model.intercept_.diff()
             rows = features.new_tensor([-0.5, 0.5])
-        with sklearn.config_context(array_api_dispatch=True), warnings.catch_warnings():
+        with warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)  # such as ConvergenceWarning; we judge by the gradient
-            model.fit(features, self._labels, self._sample_weight)
-        weight[present] = rows[:, None] * model.coef_
-        bias[present] = rows * model.intercept_
+            warnings.simplefilter("ignore", RuntimeWarning)  # with a singular Hessian, scikit-learn switches to L-BFGS
+            self._fit_model(model, features)
+        weight[present] = rows[:, None] * torch.as_tensor(model.coef_)
+        bias[present] = rows * torch.as_tensor(model.intercept_)
         return int(model.n_iter_[0])
+
+    def _fit_model(self, model: LogisticRegression, features: Tensor) -> None:
+        """Fit a small model on a CPU with Newton's method, which takes only NumPy arrays, and any other with L-BFGS."""
+        if features.is_cpu and model.coef_.numel() <= MAX_NEWTON_WEIGHTS:
+            model.solver = "newton-cholesky"
+            model.coef_, model.intercept_ = model.coef_.numpy(), model.intercept_.numpy()
+            model.fit(features.numpy(), self._labels.numpy(), self._sample_weight.numpy())
+        else:
+            with sklearn.config_context(array_api_dispatch=True):
+                model.fit(features, self._labels, self._sample_weight)
 
     def _measure(self, features: Tensor, strength: float, weight: Tensor, bias: Tensor) -> tuple[float, Tensor]:
         """Return the objective per image, and its gradient for the weights and, in the last column, the biases."""
