@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -57,7 +58,8 @@ def summarize_experiments(expansions: Sequence[ExpandedTable], states: Mapping[s
 
 
 def _count_seeds(expansion: ExpandedTable) -> int:
-    return len({replicate.seed for replicate in expansion.replicates})
+    """Return the most seeds that a cell has. An evaluated run may have other seeds than the trained rows."""
+    return max(Counter(replicate.cell for replicate in expansion.replicates).values(), default=0)
 
 
 def _read_cell(expansion: ExpandedTable, replicate: CellReplicate) -> _Cell:

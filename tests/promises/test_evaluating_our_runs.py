@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -65,6 +66,12 @@ def test_runs_with_different_seeds_keep_them_and_are_not_paired(workspace: Works
         assert frame["seed_difference"].isna().all()
     for options in ("--seed 7", "--seed 1 --seeds 2"):
         workspace.do(f"evaluate mine {options}", code=2)
+
+
+def test_the_summary_does_not_add_up_the_seeds_of_different_rows(workspace: Workspace) -> None:
+    workspace.do("run byol --name five --first-seed 5")
+    heading, *_ = workspace.do("run simclr --encoder five --seeds 2 --dry-run").output.splitlines()
+    assert re.findall(r"\d+", heading) == ["2"]
 
 
 def test_files_and_grids_refer_to_runs_like_options(workspace: Workspace) -> None:
