@@ -18,6 +18,7 @@ from typing import Any
 from harness.config.experiment import DEFAULT_RECIPE, NO_EVALUATION, CellEntry, Experiment, find_recipe, is_method_file
 from harness.config.layers import Layer, Stated
 from harness.config.names import USUAL_EVALUATIONS, is_file_name, short_name
+from harness.config.profile import replace_bfloat16
 from harness.config.search import NUMBER_PATTERN, SearchRange
 from harness.config.setting_files import read_method_settings
 from harness.config.setting_names import EVALUATION_PREFIX
@@ -330,7 +331,7 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
         overrides[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
     elif experiment.data and _EVALUATION_DATASET not in cell.changes:
         overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
-    for name, value in experiment.set.items():
+    for name, value in replace_bfloat16(experiment.set).items():
         overrides[name] = Stated(value, experiment.where(f"set.{name}"))
     return _apply_overrides(cell, overrides)
 
@@ -373,7 +374,7 @@ def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
     combinations = []
     for values in itertools.product(*grid.values()):
         of_grid = dict(zip(grid, values, strict=True))
-        combinations += [of_grid | one for one in listed]
+        combinations += [replace_bfloat16(of_grid | one) for one in listed]
     return combinations
 
 

@@ -237,3 +237,9 @@ def choose_precision() -> str:
     if chosen not in SELECTABLE_PRECISIONS:
         raise ConfigError(f"{PRECISION_VARIABLE}={chosen}: must be one of {', '.join(SELECTABLE_PRECISIONS)}")
     return chosen
+
+
+def replace_bfloat16(overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Return overrides with the precision that the runs really use, so that no label names another."""
+    names = [name for name in ("precision", f"{EVALUATION_PREFIX}precision") if overrides.get(name) == "bfloat16"]
+    return {**overrides, **{name: choose_precision() for name in names}}

@@ -77,3 +77,20 @@ def test_a_saved_sweep_calls_its_rows_in_the_users_words() -> None:
     first, second, *_ = map(run_title, Study("byol-ema_decay").plan().todo)
     assert mentions(first, "BYOL", "ema_decay=0")
     assert mentions(second, "BYOL", "ema_decay=0.9")
+
+
+@pytest.mark.parametrize("precision", ["float16", "float32"])
+def test_bfloat16_is_never_shown_if_the_runs_use_another_precision(
+    precision: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARNESS_PRECISION", precision)
+    fixed = Study("byol", set={"precision": "bfloat16", "evaluate.precision": "bfloat16"})
+    swept = Study("byol", grid={"precision": ["bfloat16"]})
+    table = Study("5b", set={"precision": "bfloat16"}, name="mine")
+    assert read_values(fixed)["precision"] == read_values(fixed)["evaluate.precision"] == precision
+    assert read_values(swept)["precision"] == precision
+    assert set(swept.results().query("cell != 'untrained'")["precision"]) == {precision}
+    for study in (fixed, table):
+        (layout,) = study.selection.layouts.values()
+        assert mentions(layout.caption, precision)
+        assert "bfloat16" not in layout.caption

@@ -13,6 +13,7 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import Experiment, find_base
 from harness.config.labels import UNTRAINED_TITLE, describe_values, title_settings, value_to_label
 from harness.config.names import is_file_name, short_name
+from harness.config.profile import replace_bfloat16
 from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,
@@ -68,8 +69,9 @@ def describe_changes(experiment: Experiment) -> str:
         values["dataset"] = experiment.data
     if experiment.evaluate_on:
         values["evaluation dataset"] = experiment.evaluate_on
-    for setting, title in title_settings(experiment, experiment.set).items():
-        values[title] = value_to_label(experiment.set[setting])
+    fixed = replace_bfloat16(experiment.set)
+    for setting, title in title_settings(experiment, fixed).items():
+        values[title] = value_to_label(fixed[setting])
     return describe_values(values)
 
 

@@ -25,7 +25,7 @@ from harness.config.labels import (
     value_to_label,
 )
 from harness.config.names import short_name
-from harness.config.profile import LENGTH_RULES
+from harness.config.profile import LENGTH_RULES, replace_bfloat16
 from harness.config.saving import list_own_texts
 from harness.config.setting_names import EVALUATION_PREFIX
 from harness.core.from_dict import unknown_name_message
@@ -542,7 +542,7 @@ def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSp
 def _describe_fixed_settings(expansion: ExpandedTable) -> str:
     """Describe the overrides that apply to all cells and that the rest of the caption does not mention."""
     experiment = expansion.experiment
-    fixed = experiment.set
+    fixed = replace_bfloat16(experiment.set)
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
     used = expansion.cell_settings[_list_cells(expansion)[0].name]
