@@ -228,6 +228,8 @@ def value_to_label(value: Any) -> SettingLabel:
         return _round_for_label(value)
     if value is None or isinstance(value, bool | int | str):
         return short_name(value) if is_file_name(value) else value
+    if isinstance(value, Mapping):
+        return spell_value(value)
     return str([_round_for_label(item) if isinstance(item, float) else item for item in value])
 
 

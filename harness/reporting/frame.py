@@ -9,6 +9,7 @@ from statistics import mean
 from typing import TYPE_CHECKING, Any
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.labels import spell_value
 from harness.config.names import is_file_name, short_name
 from harness.config.setting_names import shorten_name
 from harness.specs.datasets import dataset_facts
@@ -179,6 +180,8 @@ def _list_settings(expansion: ExpandedTable, cell: str, swept: Mapping[str, str]
     for setting, column in swept.items():
         # prefer the swept value, because specs omit the names of views files, defaults and τ = 0
         value = declared.combination.get(setting, used.get(setting))
+        if isinstance(value, dict):  # pandas cannot group mappings
+            value = spell_value(value)
         if setting not in declared.unapplied:
             settings[column] = short_name(value) if is_file_name(value) else value
     return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
