@@ -53,6 +53,8 @@ class Owner:
 def identify_command(target: Experiment, changes: Mapping[str, Any]) -> str:
     """Return a hash of a target and its options. Files count by their paths, so that editing them changes nothing."""
     options = {key: value for key, value in changes.items() if key not in INCIDENTAL_KEYS}
+    if options.get("first_seed") == target.seeds[0]:  # `seed=0,1,2` only adds seeds
+        del options["first_seed"]
     if search := {key: value for key, value in options.pop("search", {}).items() if key != "trials"}:
         options["search"] = search
     origin = target.origin

@@ -172,7 +172,9 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     if first_seed is not None:
         if first_seed < 0:
             raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
-        changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
+        shifted = [first_seed + seed for seed in range(len(target.seeds))]
+        if tuple(shifted) != target.seeds:
+            changes["seeds"] = shifted
     if target.origin.was_saved and not target.cells and "methods" in changes:
         added = [find_recipe(method, target.recipe) for method in changes["methods"]]
         if target.recipe not in added:  # adding a method must not remove the recipe's row

@@ -164,3 +164,9 @@ def test_only_one_of_several_simultaneous_sweeps_gets_the_short_name() -> None:
 def test_two_sweeps_of_one_study_get_different_names() -> None:
     sweeps = [harness.experiment("byol", grid={"tau": [tau]}) for tau in (0.5, 0.9)]
     assert len({one.name for one in Study(sweeps).experiments}) == 2
+
+
+def test_listing_the_usual_seeds_does_not_change_a_name() -> None:
+    assert save(FIRST) == save(f"{FIRST} seed=0,1,2") == {"byol-tau"}
+    (table,) = Study("table5b", first_seed=0, seeds=2).experiments
+    assert table.is_packaged
