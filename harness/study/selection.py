@@ -416,7 +416,7 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
         raise root.error("", f"is neither a recipe nor an experiment; {recipe}; {experiment_keys}")
     experiment = read_experiment(Path(path))
     if not experiment.origin.files:  # an earlier definition of a saved experiment, whose inputs are already imported
-        return experiment
+        return recall_owner(experiment)
     experiment = choose_probe(experiment.map_keys(importer.import_inputs))
     return experiment if "seeds" in experiment.origin.places else use_finished_seeds(experiment)
 

@@ -170,3 +170,10 @@ def test_listing_the_usual_seeds_does_not_change_a_name() -> None:
     assert save(FIRST) == save(f"{FIRST} seed=0,1,2") == {"byol-tau"}
     (table,) = Study("table5b", first_seed=0, seeds=2).experiments
     assert table.is_packaged
+
+
+def test_restoring_an_earlier_definition_keeps_the_name_with_its_command() -> None:
+    save(FIRST)
+    save("byol-tau --grid tau=0,1")
+    assert save(str(saved_file("byol-tau").with_name("earlier-1.yaml"))) == {"byol-tau"}
+    assert save(FIRST) == set()
