@@ -199,14 +199,14 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
 def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> list[str]:
     """Add the labels, caption and layout from a command's options to the saved experiment; return the changed keys.
 
-    Nothing is saved if no experiment with the same runs has been saved under this name. Text from a file is never
+    Nothing is saved if no experiment with the same cells has been saved under this name. Text from a file is never
     saved here, because saving makes its LaTeX trusted.
     """
     options = {key for key, place in experiment.origin.places.items() if place.startswith("--")}
-    if options.isdisjoint(("labels", *_REPORT_KEYS)) or is_superseded(experiment):
+    if options.isdisjoint(("labels", *_REPORT_KEYS)):
         return []
     saved = read_saved(experiment.name)
-    if saved is None:
+    if saved is None or is_superseded(replace(experiment, seeds=saved.seeds)):
         return []
     display = experiment.display
     labels = {name: text for name, text in saved.display.labels.items() if f"labels.{name}" not in options}

@@ -219,6 +219,16 @@ def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write: Ca
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
+def test_a_report_with_more_seeds_saves_its_caption_but_not_its_seeds() -> None:
+    declare([*SWEEP, *TAU])
+    seeds = Study("mine").experiments[0].seeds
+    assert main(["report", "mine", "--seeds", "7", "--caption", "Kept."]) == 0
+    (saved,) = Study("mine").experiments
+    assert (saved.display.caption, saved.seeds) == ("Kept.", seeds)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn")
 def test_a_report_saves_neither_other_runs_nor_the_text_of_a_file() -> None:
     declare([*SWEEP, *TAU])
     before = saved_file("mine").read_text()
