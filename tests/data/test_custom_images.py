@@ -447,6 +447,22 @@ def test_an_image_in_two_classes_is_named(folder: Path) -> None:
 RENAMING = ImageChoices(may_rename=True)
 
 
+@pytest.mark.slow
+def test_a_folder_is_described_only_when_it_is_new_or_has_changed(tmp_path: Path) -> None:
+    for name, content in FILES.items():
+        write_file(tmp_path / "garden" / name, content)
+
+    def prepare() -> list[str]:
+        said: list[str] = []
+        prepare_custom_dataset("garden", tmp_path / "data", said.append, tmp_path / "garden", RENAMING)
+        return said
+
+    assert tells(prepare(), len(FILES))
+    assert len(prepare()) == 1
+    write_file(tmp_path / "garden" / "tulip/again.jpg", FILES["rose/3.jpg"])
+    assert tells(prepare(), "rose/3.jpg", "tulip/again.jpg")
+
+
 def write_flat(folder: Path) -> Path:
     for name, content in FILES.items():
         write_file(folder / name.replace("/", "-"), content)

@@ -138,14 +138,22 @@ def prepare_custom_dataset(
     """
     longest_side, no_labels, may_rename = choices
     check_custom_name(name)
-    source, facts = read_custom_images(images, lambda line: say(f"{name}: {line}"), no_labels)
+    held_back: list[str] = []  # every command with `--data` reads its folder again, and should not repeat the notes
+    note = say
+    is_known = may_rename and (directory / name).exists()
+    if is_known:
+        say(f"{name}: checking whether the images have changed")
+        note = held_back.append
+    source, facts = read_custom_images(images, lambda line: note(f"{name}: {line}"), no_labels)
     if longest_side:
         facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}")
-    if may_rename and (directory / name).exists() and find_dataset(name, directory) != facts:
+    if is_known and find_dataset(name, directory) != facts:
         digest = hashlib.sha256(f"{facts.split_id} {facts.store}".encode()).hexdigest()
         name = f"{name}-{digest[:6]}"
-    if find_dataset(name, directory) == facts and (manifest := _existing_manifest(name, directory, say)):
+    if find_dataset(name, directory) == facts and (manifest := _existing_manifest(name, directory, note)):
         return manifest  # without the lock, because the folder may be read-only
+    for line in held_back:
+        say(line)
     with lock_dataset(name, directory, say) as staging:
         if staging.final.exists() and find_dataset(name, directory) != facts:
             problem = f"{staging.final} already exists and was prepared from different images or splits"
