@@ -22,7 +22,7 @@ from harness.config.labels import (
     title_row,
     value_to_label,
 )
-from harness.config.setting_names import EVALUATION_PREFIX
+from harness.config.setting_names import EVALUATION_PREFIX, shorten_name
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import dataset_facts, describe_copy_difference
@@ -390,7 +390,7 @@ def describe_unapplied_settings(expansion: ExpandedTable, *, in_users_words: boo
                 names.append(label_row(expansion, cell.name))
             elif setting in cell.unapplied:
                 names.append(cell_names.get(cell.name, cell.name))
-        word = expansion.experiment.spell(setting) if in_users_words else setting
+        word = expansion.experiment.spell(setting) if in_users_words else shorten_name(setting)
         sentences.append(escape_controls(f"{word} does not apply to {join_words(list(dict.fromkeys(names)))}."))
     return sentences
 
