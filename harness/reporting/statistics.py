@@ -296,7 +296,7 @@ class Difference:
         obstacles = {
             "the validation split is used for tuning": ".valid." in self.number.metric,
             "missing or diverged seeds": not self.is_complete,
-            "only one pretraining run": self.is_one_run and not self.paper,
+            "only one pretraining run per row": self.is_one_run and not self.paper,
             TOO_FEW_SEEDS: self.has_too_few_seeds and not self.is_one_run,
             "all seeds give the same difference": self.interval is None and not self.is_one_run,
         }
