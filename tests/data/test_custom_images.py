@@ -457,7 +457,7 @@ def test_a_folder_is_described_only_when_it_is_new_or_has_changed(tmp_path: Path
         prepare_custom_dataset("garden", tmp_path / "data", said.append, tmp_path / "garden", RENAMING)
         return said
 
-    assert tells(prepare(), len(FILES))
+    assert tells(prepare(), 48, 6), "the sizes of the splits"
     assert len(prepare()) == 1
     write_file(tmp_path / "garden" / "tulip/again.jpg", FILES["rose/3.jpg"])
     assert tells(prepare(), "rose/3.jpg", "tulip/again.jpg")
