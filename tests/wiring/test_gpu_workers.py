@@ -64,6 +64,7 @@ class DeclaredCluster:
         monkeypatch.setattr(ray.train.torch, "TorchTrainer", self._build_trainer)
         monkeypatch.setattr(ray.train.torch, "get_device", lambda: self._device)
         monkeypatch.setattr(ray, "remote", self._build_task)
+        monkeypatch.setattr(ray, "wait", lambda answers: (answers, []))
         monkeypatch.setattr(ray, "get", lambda answers: answers)
         monkeypatch.setattr("harness.execution.compile_check.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
