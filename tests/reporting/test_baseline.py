@@ -58,7 +58,7 @@ def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None
     difference = table.differences["byol", TOP1]
     assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
     assert difference.verdict == qualify_verdict(VERDICTS["opposite direction"], is_one_run=False, is_toy=True)
-    *_, sentence, here, published, _, files, notes = report.lines
+    *_, sentence, here, published, files, notes = report.lines
     assert mentions(sentence, *map(difference.format_value, (difference.ours, low, high)), "digits", "+3.1", "ImageNet")
     assert "table5b.{csv" in files
     assert notes.endswith("table5b.notes.md")
