@@ -70,7 +70,7 @@ def test_the_reference_explains_every_option(
             main([command, "--help"])
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
         if "(#harness-run)" in section:
-            own = ["--gpus"] if command == "plan" else []  # for `run`, they are those of a job
+            own = ["--gpus", "--runs"] if command == "plan" else []  # for `run`, they belong to --submit and --dry-run
             options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]
