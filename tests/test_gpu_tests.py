@@ -39,6 +39,7 @@ def test_the_mock_cuda_refuses_what_a_gpu_refuses(mock_cuda: Path) -> None:
     subprocess.run([sys.executable, "-c", WRONG_USES], env=os.environ | describe_gpus(mock_cuda), check=True)
 
 
+@pytest.mark.soak
 def test_the_kernels_for_an_h100_can_be_built(mock_cuda: Path, tmp_path: Path) -> None:
     report = tmp_path / "graphs.json"
     caches = {"TORCHINDUCTOR_CACHE_DIR": str(tmp_path / "inductor"), "TRITON_CACHE_DIR": str(tmp_path / "triton")}

@@ -217,7 +217,7 @@ def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: st
     _assert_as_undisturbed(runs, done, checkout.home / "data", tmp_path / "undisturbed")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_smoke_test_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
     assert_smoke_test_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
 
@@ -305,7 +305,7 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     assert key in finished_records(runs)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_sigterm_and_a_dead_head_both_end_a_sweep(cluster: Cluster, tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}

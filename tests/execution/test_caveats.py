@@ -106,12 +106,14 @@ def pretrain_on_test_images() -> None:
     "commands",
     [
         ["evaluate mine"],
-        ["evaluate mine@1"],
+        pytest.param(["evaluate mine@1"], marks=pytest.mark.soak),
         [f"run byol --set weights=mine {SHORT}"],
-        [f"run byol --set weights=mine@1 {SHORT}"],
+        pytest.param([f"run byol --set weights=mine@1 {SHORT}"], marks=pytest.mark.soak),
         ["import mine --as copied", "evaluate copied"],
         ["import mine --as copied", "clean --retire {key} --reason test --yes", "evaluate copied"],
-        ["import mine --as copied", "evaluate copied --name first", "evaluate first:copied"],
+        pytest.param(
+            ["import mine --as copied", "evaluate copied --name first", "evaluate first:copied"], marks=pytest.mark.soak
+        ),
     ],
     ids=["run", "snapshot", "weights", "weights of a snapshot", "copy", "copy of a retired run", "cell of a copy"],
 )

@@ -581,7 +581,7 @@ def test_trials_reuse_processes(
 
 
 @pytest.mark.ray
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
     tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch

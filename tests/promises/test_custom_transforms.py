@@ -21,6 +21,7 @@ from harness.study.selection import select_request
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run_here, watch_updates
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
 EXAMPLE = CHECKOUT / "examples" / "my_transform.py"
@@ -240,7 +241,10 @@ def test_the_first_convolution_gets_what_the_transform_returns() -> None:
 @pytest.mark.usefixtures("without_mlflow")
 @pytest.mark.parametrize(
     ("method", "file"),
-    [("simclr", "lightly_byol.py"), ("supervised_r50", "lightly_byol.py"), ("dino", "lightly_dino.py")],
+    soak_except(
+        [("simclr", "lightly_byol.py"), ("supervised_r50", "lightly_byol.py"), ("dino", "lightly_dino.py")],
+        ("simclr", "lightly_byol.py"),
+    ),
 )
 def test_the_documented_transforms_train(method: str, file: str) -> None:
     views = f"augmentations={write_documented(file)}"
