@@ -161,7 +161,8 @@ class SoftmaxRegression:
         """Fit a small model on a CPU with Newton's method, which takes only NumPy arrays, and any other with L-BFGS."""
         if features.is_cpu and model.coef_.numel() <= MAX_NEWTON_WEIGHTS:
             model.solver = "newton-cholesky"
-            model.coef_, model.intercept_ = model.coef_.numpy(), model.intercept_.numpy()
+            model.coef_ = model.coef_.numpy()
+            model.intercept_ = model.intercept_.numpy()
             model.fit(features.numpy(), self._labels.numpy(), self._sample_weight.numpy())
         else:
             with sklearn.config_context(array_api_dispatch=True):
