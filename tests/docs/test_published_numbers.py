@@ -159,6 +159,20 @@ def test_every_seed_on_photographs_is_published() -> None:
         assert "| " + " | ".join(f"{value:.1f}" for _, value in sorted(seeds.items())) + " |\n" in page
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+def test_the_sweep_of_the_projectors_learning_rate() -> None:
+    results = harness.results("projector-lr", profile="cpu-evening", source=RESULTS / "projector-lr.json.gz")
+    values = results.set_index(["cell", "metric"])["value"]
+    page = (RESULTS / "README.md").read_text()
+    for multiplier in ("1", "0.1", "0.01"):
+        row = [multiplier]
+        for method in ("byol", "simclr"):
+            own = values[f"{method}-projector_lr_multiplier{multiplier}"]
+            row += [f"{own['linear_imagenet.valid.top1']:.1f}", f"{own['pretrain.effective_rank']:.1f}"]
+        assert f"| {' | '.join(row)} |" in page
+
+
 def test_the_probes_of_the_encoders_from_lightlys_parts() -> None:
     file = ResultsFile(RESULTS / "lightly.json.gz")
     probes = [record for record in file.list_records(file.keys()) if record.kind == "linear"]
