@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from harness.core.errors import DataError
-from harness.core.files import shared_path_exists
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.run_dataset import check_opened_dataset
 from harness.specs.base import EncoderSpec, RunSpec
@@ -15,7 +14,7 @@ from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import describe_copy_difference, find_copy
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import SPEC_FILE, Record, RunsFolder, read_spec
+from harness.tracking.records import Record, RunsFolder, read_spec
 
 
 def describe_copy(spec: RunSpec) -> Iterator[str]:
@@ -91,7 +90,7 @@ def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[Pretrai
     """
     key = encoder
     visited = set()
-    while key and key not in visited and shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+    while key and key not in visited and runs.has_spec(key):
         visited.add(key)
         spec = read_spec(runs, key, EncoderSpec)
         record = runs.read(key)
@@ -105,5 +104,5 @@ def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[Pretrai
         else:
             source = record.environment.get("imported", {})
             key = source["file"] if source.get("origin") == "run" else ""
-            if key and not shared_path_exists(runs.run_folder(key) / SPEC_FILE):
+            if key and not runs.has_spec(key):
                 yield None
