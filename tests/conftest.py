@@ -315,9 +315,16 @@ def edit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str,
     return change
 
 
-@pytest.fixture
-def only_public_datasets() -> Iterator[None]:
-    """Forget the datasets of a test when it ends."""
+@pytest.fixture(scope="module", autouse=True)
+def _forget_datasets_of_module() -> Iterator[None]:
+    """Forget the datasets that the fixtures of a test file have prepared, after its last test."""
+    with mock.patch.dict("harness.specs.datasets._local"):
+        yield
+
+
+@pytest.fixture(autouse=True)
+def _forget_datasets_of_test() -> Iterator[None]:
+    """Forget the datasets of a test when it ends, so that a later test can use their names for folders."""
     with mock.patch.dict("harness.specs.datasets._local"):
         yield
 

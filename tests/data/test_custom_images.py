@@ -44,7 +44,6 @@ FILES = {
     for label, name in enumerate(CLASSES)
     for number in range(20)
 }
-pytestmark = pytest.mark.usefixtures("only_public_datasets")
 
 
 @pytest.fixture

@@ -68,7 +68,7 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray")
+@pytest.mark.usefixtures("clone", "without_ray")
 @pytest.mark.parametrize("page", ["quickstart.md", "encoders.md"])
 def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Follow a page up to its first command at the paper's scale, which needs datasets."""
@@ -88,7 +88,7 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.soak
-@pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray", "without_mlflow")
+@pytest.mark.usefixtures("clone", "without_ray", "without_mlflow")
 def test_the_readme_puts_deepminds_checkpoint_beside_the_papers_flowers_result(monkeypatch: pytest.MonkeyPatch) -> None:
     """A tiny network in DeepMind's format and generated images take the place of the two downloads."""
     blocks = BLOCK.findall((CHECKOUT / "README.md").read_text())

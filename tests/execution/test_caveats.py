@@ -26,7 +26,7 @@ from tests.support.table_notes import note_lines
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.usefixtures("only_public_datasets", "without_ray", "garden"),
+    pytest.mark.usefixtures("without_ray", "garden"),
 ]
 SHORT = "--set data.image_size=16 --set schedule.epochs=2 --set schedule.batch_size=30 --set schedule.bn_batch_size=30"
 TINY = "--set model.encoder=resnet_tiny --set precision=float32"

@@ -43,7 +43,7 @@ Execute = Callable[..., Record]
 
 
 @pytest.fixture
-def runs(tmp_path: Path, data: Path, only_public_datasets: None) -> RunsFolder:
+def runs(tmp_path: Path, data: Path) -> RunsFolder:
     """Return an empty runs folder, with a copy of the datasets that the test may change."""
     return RunsFolder(tmp_path / "runs", shutil.copytree(data, tmp_path / "data"))
 

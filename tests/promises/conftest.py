@@ -15,7 +15,7 @@ SITE_VARIABLES = ("PROFILE", "HARNESS_DATA", "HARNESS_SITE", "MLFLOW_TRACKING_UR
 
 
 @pytest.fixture
-def project(own_checkout: Path, data: Path, only_public_datasets: None, monkeypatch: pytest.MonkeyPatch) -> Path:
+def project(own_checkout: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Work in a folder with copies of experiments/ and tables/, whose `home` has only the prepared digits."""
     shutil.copytree(data / "digits", own_checkout / "home" / "data" / "digits")
     for name in SITE_VARIABLES:

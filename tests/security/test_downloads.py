@@ -32,7 +32,6 @@ from tests.support.programs.slurm import FakeSlurm
 from tests.support.small_disk import mount_small_disk
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("only_public_datasets")
 Captured = pytest.CaptureFixture[str]
 IN_TORCHVISION = [
     *("aircraft", "cifar10", "cifar100", "dtd", "flowers", "food101", "imagenette", "pets"),

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 import tempfile
-from collections.abc import Iterator
 from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -38,16 +36,15 @@ CUSTOM_DATASET = asdict(dataset_facts("digits")) | {"split_id": "content-0"}
 
 
 @pytest.fixture(autouse=True)
-def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """Yield the working folder, which has private files; definitions are unpacked two levels below it."""
+def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the working folder, which has private files; definitions are unpacked two levels below it."""
     folder = own_checkout / "work"
     (folder / "tmp").mkdir(parents=True)
     (folder / "private.yaml").write_text("password: secret\n")
     (folder / "private.py").write_text(METHOD)
     monkeypatch.chdir(folder)
     monkeypatch.setattr(tempfile, "tempdir", str(folder / "tmp"))
-    with patch.dict("harness.specs.datasets._local"):
-        yield folder
+    return folder
 
 
 def define(keys: dict[str, Any], files: dict[str, str] | None = None, **parts: Any) -> str:

@@ -23,8 +23,6 @@ from harness.tracking.code_version import code_digest
 from tests.support.datasets import forget_datasets, replace_facts
 from tests.support.public_commands import write_jpeg_digits
 
-pytestmark = pytest.mark.usefixtures("only_public_datasets")
-
 
 @pytest.fixture
 def prepared(tmp_path: Path) -> Path:

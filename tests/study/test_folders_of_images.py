@@ -31,7 +31,7 @@ from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.sweeps import declare
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "photos")
+pytestmark = pytest.mark.usefixtures("elsewhere", "photos")
 EXAMPLE = str(CHECKOUT / "examples" / "photographs.yaml")
 CHECKPOINT = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
 SMALL = {

@@ -176,7 +176,6 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("only_public_datasets")
 def test_a_results_file_brings_encoders_methods_and_datasets(
     write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -262,7 +262,6 @@ def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> No
 
 
 @pytest.mark.soak
-@pytest.mark.usefixtures("only_public_datasets")
 def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
     store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

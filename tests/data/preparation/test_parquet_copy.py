@@ -30,7 +30,6 @@ from tests.support.parquet_copies import ORIGINAL_SIZES, shrink_dataset, write_c
 from tests.support.sweeps import declare
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("only_public_datasets")
 FEWER = {"train": 25, "test": 10}
 # the columns from which MTEB's tasks read the classes
 COLUMNS = {"birdsnap": "common", "aircraft": "variant", "voc2007": "classes"}

@@ -468,7 +468,6 @@ def test_a_read_error_replaces_no_dataset(
     assert folder.stat().st_ino == before
 
 
-@pytest.mark.usefixtures("only_public_datasets")
 def test_a_read_error_does_not_make_a_custom_dataset_seem_missing(images: Path, tmp_path: Path) -> None:
     """Check that the dataset is not forgotten, after which the user would be told to delete its folder."""
     prepare_custom_dataset("mine", tmp_path, print, images)
@@ -490,7 +489,6 @@ def test_a_read_error_keeps_an_interrupted_preparation(
     assert (tmp_path / "digits/manifest.json").read_text() == (data / "digits/manifest.json").read_text()
 
 
-@pytest.mark.usefixtures("only_public_datasets")
 def test_a_read_error_does_not_change_the_identity_of_a_dataset(images: Path, tmp_path: Path) -> None:
     """Check that an image whose first reads fail still enters the hash, on which the keys of runs depend."""
     with failing("*/7.png", times=2):

@@ -29,7 +29,6 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from tests.support.messages import mentions, raises_naming
 
-pytestmark = pytest.mark.usefixtures("only_public_datasets")
 RAMP = np.arange(256, dtype=np.uint8).reshape(8, 32)
 # how a camera stores an upright picture, by the orientation that it writes (EXIF 2.32, section 4.6.4)
 STORED = {
