@@ -32,5 +32,5 @@ def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
         Fault("disk", 0.8, 2.0),
     ]
     chaos.run_with_faults(0, faults)
-    assert sum("of the updates are made: " in line for line in said) == len(faults)
+    assert sum("of the steps are done: " in line for line in said) == len(faults)
     assert said[-1] == "seed 0: 10 faults survived"
