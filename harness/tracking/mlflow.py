@@ -15,6 +15,7 @@ import logging
 import os
 import re
 import socket
+import sys
 import tempfile
 import textwrap
 import time
@@ -275,7 +276,7 @@ class Mlflow:
                 except MlflowException as error:
                     if error.error_code not in ("INVALID_PARAMETER_VALUE", "BAD_REQUEST"):
                         raise
-                    reason = textwrap.shorten(mask_secrets(error), 120)
+                    reason = _quote(error)
                 else:
                     self.rows_sent += 1
                     return run
@@ -440,6 +441,7 @@ class Mlflow:
         where = f"MLflow at {mask_secrets(self.uri)}"
         if not (self._is_server or self.uri.startswith(SQLITE_PREFIX)):  # a locked database would wait for ever
             raise TrackingError(f"{where}: not an HTTP(S) or SQLite URI; connect through `mlflow server` instead")
+        unrelated = sys.exception()  # Python links an error that the caller is handling to every new one
         try:
             with ExitStack() as stack:
                 if self._file:
@@ -454,8 +456,7 @@ class Mlflow:
             if isinstance(error, MlflowException) and error.get_http_status_code() in (401, 403):
                 remedy = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
                 raise TrackingError(f"{where} denied access: {remedy}") from error
-            reason = mask_secrets(_find_cause(error))  # mask before truncating, or part of a password might remain
-            raise TrackingError(f"{where} is unavailable: {textwrap.shorten(reason, 120)}") from error
+            raise TrackingError(f"{where} is unavailable: {_quote(_find_cause(error, unrelated))}") from error
 
 
 def _name_file_tag(name: str) -> str:
@@ -527,14 +528,22 @@ def _log_tags(client: MlflowClient, run_id: str, tags: Mapping[str, str]) -> Non
     client.log_batch(run_id, tags=[RunTag(name, value) for name, value in tags.items()])
 
 
-def _find_cause(error: BaseException) -> BaseException:
-    """Return the database's own error without the lines that SQLAlchemy and MLflow add, or else `error`."""
+def _find_cause(error: BaseException, unrelated: BaseException | None) -> BaseException:
+    """Return the database's or the network's own error without the text that libraries add, or else `error`."""
+    chain = []
     link: BaseException | None = error
-    while link is not None:
+    while link is not None and link is not unrelated:
         if isinstance(link, DBAPIError) and link.orig is not None:
             return link.orig
+        chain.append(link)
         link = link.__cause__ or link.__context__
-    return error
+    is_failed_request = any(isinstance(cause, OSError) for cause in chain[1:])
+    return chain[-1] if is_failed_request else error
+
+
+def _quote(error: BaseException) -> str:
+    """Return an error's message as one line. Secrets are masked first, or part of a password might remain."""
+    return textwrap.shorten(mask_secrets(error), 400)  # a proxy may answer with a whole web page
 
 
 def _is_writable(file: Path) -> bool:

@@ -394,6 +394,15 @@ def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
         assert uri in notice
 
 
+def test_a_dead_server_is_reported_with_the_cause(site: Site) -> None:
+    mlflow = Mlflow(f"http://127.0.0.1:{free_port()}", site.home)
+    try:
+        (site.home / "unrelated").read_text()
+    except OSError:
+        with raises_naming(TrackingError, os.strerror(errno.ECONNREFUSED)):
+            mlflow.list_pages()
+
+
 def test_a_report_without_runs_creates_no_database(site: Site) -> None:
     assert main(["report", "table5b"]) == 0
     assert not (site.home / "mlflow.db").exists()

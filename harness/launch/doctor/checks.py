@@ -10,7 +10,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import textwrap
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from urllib.parse import urlsplit
@@ -167,7 +166,7 @@ def check_nodes(plan: Plan, site: Site) -> Iterator[Finding]:
         if process.returncode:
             log.seek(0)
             last_line = log.read().strip().rpartition("\n")[2]
-            found = textwrap.shorten(f"the checks exited with code {process.returncode}: {last_line}", 160)
+            found = f"the checks exited with code {process.returncode}: {last_line}"
             yield Finding("fail", "ray", "", found, remedy)
 
 
