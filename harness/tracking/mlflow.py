@@ -277,6 +277,10 @@ class Mlflow:
                     if error.error_code not in ("INVALID_PARAMETER_VALUE", "BAD_REQUEST"):
                         raise
                     reason = _quote(error)
+                except OSError as error:
+                    if runs and Path(str(error.filename)).is_relative_to(runs.path):  # MLflow is not at fault
+                        raise RecordError(_describe_read_error(error)) from error
+                    raise
                 else:
                     self.rows_sent += 1
                     return run
@@ -478,7 +482,11 @@ def _skip_faulty_row(warn: Warn) -> Iterator[None]:
     except (RecordError, RefusedError) as error:
         warn(str(error))
     except OSError as error:  # shared storage can fail temporarily
-        warn(f"{error.filename} cannot be read at the moment ({error.strerror}); the run will be sent to MLflow later")
+        warn(_describe_read_error(error))
+
+
+def _describe_read_error(error: OSError) -> str:
+    return f"{error.filename} cannot be read at the moment ({error.strerror}); the run will be sent to MLflow later"
 
 
 def _find_runs(client: MlflowClient, experiment_id: str, row_id: str) -> list[Run]:

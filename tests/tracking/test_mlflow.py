@@ -362,6 +362,28 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
 
 
 @pytest.mark.slow
+def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
+    site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first, _ = write_sweep().replicates
+    unreadable = site.runs.metric_log(first.encoder_key).path
+    read = MetricLog.read_first_reports
+
+    def fail_for_one(log: MetricLog) -> Any:
+        if log.path == unreadable:
+            raise OSError(errno.EIO, "Input/output error", str(unreadable))
+        return read(log)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MetricLog, "read_first_reports", fail_for_one)
+        assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [20.0]
+    assert mentions(capsys.readouterr().err, unreadable)
+    assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+
+
+@pytest.mark.slow
 def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
