@@ -79,8 +79,12 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.soak
-def test_given_weights_are_evaluated_before_and_after() -> None:
+def test_given_weights_are_evaluated_before_and_after(capsys: pytest.CaptureFixture[str]) -> None:
     settings = SMALL | {"model.weights": CHECKPOINT, "optimizer.base_lr": 0.2}
+    assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 2
+    encoder = "basic-64-1x8-1x8-1x8-1x8"
+    assert mentions(capsys.readouterr().err, "resnet18", encoder), "weights do not replace the file's encoder silently"
+    settings["model.encoder"] = encoder
     assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 0
     scores = harness.results("mine").query("metric == 'transfer.valid.top1'").set_index("cell")
     assert sorted(scores.index) == ["byol_r18", "untrained"]
