@@ -82,17 +82,26 @@ def test_each_cell_has_its_own_size() -> None:
     [
         pytest.param("linear_imagenet", {}, 24, marks=pytest.mark.soak),
         ("linear_imagenet", {"evaluate.data.image_size": 32}, 32),
-        pytest.param("transfer_linear", {}, 64, marks=pytest.mark.soak),
         ("transfer_linear", {"evaluate.data.image_size": "encoder"}, 24),
     ],
 )
 def test_an_image_size_mismatch_is_reported(
     evaluation: str, settings: dict[str, object], size: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that a size set by the user or a protocol is kept, and is reported only if it differs."""
+    """Check that a size set by the user is kept, and is reported only if it differs."""
     write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24 | settings, test="all")
     assert set(evaluated_sizes()) == {size}
     check_printed_notes([(24, size, "byol_r50_300ep")] if size != 24 else [], capsys)
+
+
+@pytest.mark.soak
+def test_transfer_keeps_its_image_size_unless_the_user_sets_one(capsys: pytest.CaptureFixture[str]) -> None:
+    write_sweep(recipe="byol_r50_300ep", evaluate="transfer_linear", test="all")
+    assert set(evaluated_sizes()) == {64}
+    check_printed_notes([(16, 64, "byol_r50_300ep")], capsys)
+    write_sweep(recipe="byol_r50_300ep", evaluate="transfer_linear", set=AT_24, test="all")
+    assert set(evaluated_sizes()) == {24}
+    check_printed_notes([(24, 224)], capsys)
 
 
 @pytest.mark.slow
