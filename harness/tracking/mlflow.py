@@ -538,15 +538,14 @@ def _log_tags(client: MlflowClient, run_id: str, tags: Mapping[str, str]) -> Non
 
 def _find_cause(error: BaseException, unrelated: BaseException | None) -> BaseException:
     """Return the database's or the network's own error without the text that libraries add, or else `error`."""
-    chain = []
     link: BaseException | None = error
     while link is not None and link is not unrelated:
         if isinstance(link, DBAPIError) and link.orig is not None:
             return link.orig
-        chain.append(link)
+        if isinstance(link, ConnectionError | TimeoutError | socket.gaierror):  # others may quote part of a password
+            return link
         link = link.__cause__ or link.__context__
-    is_failed_request = any(isinstance(cause, OSError) for cause in chain[1:])
-    return chain[-1] if is_failed_request else error
+    return error
 
 
 def _quote(error: BaseException) -> str:
