@@ -36,6 +36,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
         "        outputs = self.train_on(",
         "        if self.ranks.plan.rank == 1 and step == self.total - 1:\n"
         '            hangs = self.spec.objective.normalization == "layer"\n'
+        f'            __import__("tempfile").mkstemp(prefix=f"fault-{{hangs}}-", dir="{tmp_path}")\n'
         '            __import__("time").sleep(60) if hangs else __import__("os")._exit(3)\n',
     )
     ended = checkout.harness("smoke-test", "table5b", HARNESS_DEVICES="2")
@@ -43,7 +44,8 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     found = problems_by_row(ended)
     assert PROCESS_DIED in found["dying"]
     assert "Timed out" in found["hanging"]
-    assert not list(checkout.home.glob("smoke-test/runs/*/attempt-3")), "a smoke test retries a run only once"
+    faults = [len(list(tmp_path.glob(f"fault-{hangs}-*"))) for hangs in (False, True)]
+    assert sorted(faults) == [1, 2], "each run has two attempts, and the smoke test itself kills one of the four"
 
 
 @pytest.mark.soak
