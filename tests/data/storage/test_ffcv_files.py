@@ -39,5 +39,7 @@ def test_ffcv_files_do_not_pass_as_a_prepared_dataset(folder: Path) -> None:
 
 
 def test_ffcv_files_may_lie_beside_the_original_images(folder: Path) -> None:
+    with raises_naming(DataError, "FFCV"):
+        refuse_ffcv_files(folder)
     (folder / "train").mkdir()
     refuse_ffcv_files(folder)
