@@ -17,7 +17,7 @@ from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import trust_output_root
-from harness.core.text import mask_secrets, print_line, print_notice, shorten_hashes
+from harness.core.text import mask_address, mask_secrets, print_line, print_notice, shorten_hashes
 from harness.planning.site import read_site
 from harness.specs.meanings import list_settings
 from harness.study.inputs import Importer
@@ -97,6 +97,7 @@ def show_site(key: str | None) -> int:
     if key is not None:
         print_line(values[key])
         return 0
+    values["tracking_uri"] = mask_address(site.tracking_uri)
     for name, value in values.items():
         by = settings_by_name[name].origin if name in settings_by_name else "default"
         print_line(f"{name:13} {mask_secrets(value) or '-'}  ({by})")

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
-from harness.core.text import mask_secrets, pluralize, print_line
+from harness.core.text import mask_address, mask_secrets, pluralize, print_line
 from harness.planning.site import Site, read_site
 from harness.study.sync import open_mlflow, sync_home
 from harness.tracking.results import TrackingError
@@ -49,7 +49,7 @@ def sync_all() -> int:
         sent = sync_home(site)
     except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow is reachable") from None
-    print_line(f"{pluralize(sent, 'row')} sent to {mask_secrets(site.tracking_uri)}")
+    print_line(f"{pluralize(sent, 'row')} sent to {mask_address(site.tracking_uri)}")
     return 0
 
 
@@ -69,7 +69,7 @@ def ui(port: int) -> int:
         pages = mlflow.list_pages()
     except TrackingError as error:
         raise ConfigError(str(error), "see 'Troubleshooting' in docs/install.md") from None
-    address = mask_secrets(site.tracking_uri).rstrip("/") if is_server else f"http://{HOST}:{port}"
+    address = mask_address(site.tracking_uri).rstrip("/") if is_server else f"http://{HOST}:{port}"
     width = max(map(len, pages), default=0)
     lines = [f"{name:<{width}}  {address}/{page}" for name, page in sorted(pages.items())]
     if is_server:

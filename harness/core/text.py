@@ -11,8 +11,9 @@ from contextvars import ContextVar
 Say = Callable[[str], None]  # gets each line of progress
 _HIDDEN = "***"
 _ADDRESS = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://\S+")
-_USER = re.compile(r"(?<=://)(?!/)\S*@")  # match up to the last @, because a password may contain an @ too
-_QUERY = re.compile(r"\?\S*")
+_FILE_ADDRESS = re.compile(r"(file|sqlite[+\w]*):///")
+_USER = re.compile(r"^([\w+.-]+:/+)?.*@", re.DOTALL)  # match up to the last @, because a password may contain an @ too
+_QUERY = re.compile(r"\?.*", re.DOTALL)
 _LONG_HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{56}\b")
 # Control characters, line separators, and marks that reorder the text around them. Tabs are harmless.
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
@@ -46,12 +47,14 @@ def print_line(line: str) -> None:
 
 def mask_secrets(text: object) -> str:
     """Return `text` with the user, password and query of every address in it replaced by `***`."""
-    return _ADDRESS.sub(_mask_address, str(text))
+    return _ADDRESS.sub(lambda address: mask_address(address[0]), str(text))
 
 
-def _mask_address(address: re.Match[str]) -> str:
-    without_user = _USER.sub(f"{_HIDDEN}@", address[0])
-    return _QUERY.sub(f"?{_HIDDEN}", without_user)
+def mask_address(address: str) -> str:
+    """Hide the user, password and query of one address, even if it has spaces or lacks its scheme."""
+    if not _FILE_ADDRESS.match(address):
+        address = _USER.sub(rf"\1{_HIDDEN}@", address)
+    return _QUERY.sub(f"?{_HIDDEN}", address)
 
 
 def escape_controls(text: object) -> str:

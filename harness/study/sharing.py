@@ -44,7 +44,7 @@ from harness.config.site_settings import experiments_folder, home_folder
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
-from harness.core.text import escape_controls, mask_secrets, print_notice
+from harness.core.text import escape_controls, mask_address, print_notice
 from harness.planning.site import read_site
 from harness.specs.datasets import (
     CUSTOM_NAME_PATTERN,
@@ -282,7 +282,7 @@ class Source:
                 "%Y-%m-%d %H:%M UTC", time.gmtime(stored.defined_unix_s)
             )
         places = "".join(f", as of {date} in {origin}" for origin, date in dates.items())
-        self.origin = escape_controls(f"Our numbers come from MLflow at {mask_secrets(self._address)}{places}.")
+        self.origin = escape_controls(f"Our numbers come from MLflow at {mask_address(self._address)}{places}.")
         print_notice(self.origin)
 
     def unpack(self, name: str) -> Experiment:

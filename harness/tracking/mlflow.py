@@ -58,7 +58,7 @@ from harness.core.files import (
     write_atomically,
     write_durably,
 )
-from harness.core.text import mask_secrets
+from harness.core.text import mask_address, mask_secrets
 from harness.tracking.mlflow_rows import (
     CREATED_TAG,
     CURRENT,
@@ -284,7 +284,7 @@ class Mlflow:
                 else:
                     self.rows_sent += 1
                     return run
-        raise RefusedError(f"MLflow at {mask_secrets(self.uri)} rejected a run of {place.replicate.cell}: {reason}")
+        raise RefusedError(f"MLflow at {mask_address(self.uri)} rejected a run of {place.replicate.cell}: {reason}")
 
     def _open_experiment(self, expansion: ExpandedTable) -> str:
         """Return the id of an experiment, which is created if necessary."""
@@ -335,7 +335,7 @@ class Mlflow:
                 found.append(stored)
         if not found and self._owner:
             remedy = "append #NAME to the URI to read another account's runs"
-            warn(f"MLflow at {mask_secrets(self.uri)} has no runs of {self._owner}; {remedy}")
+            warn(f"MLflow at {mask_address(self.uri)} has no runs of {self._owner}; {remedy}")
         found.sort(key=lambda one: one.last_start_unix_s)  # breaks ties between copies of a results directory
         found.sort(key=lambda one: (one.tags.get("harness.profile") == profile, one.defined_unix_s))
         return {one.tags["harness.name"]: one for one in found}
@@ -359,7 +359,7 @@ class Mlflow:
             else:
                 folder = self._find_local_artifacts(run)
             if not shared_path_exists(folder / name):
-                raise TrackingError(f"{self._artifacts} is missing the artifacts of MLflow at {mask_secrets(self.uri)}")
+                raise TrackingError(f"{self._artifacts} is missing the artifacts of MLflow at {mask_address(self.uri)}")
             return (folder / name).read_text(encoding="utf-8", errors="replace")
 
     def _find_local_artifacts(self, run: Run) -> Path:
@@ -369,7 +369,7 @@ class Mlflow:
     def _open_served_artifacts(self, run: Run) -> MlflowArtifactsRepository:
         """Open a run's artifacts on the server only; MLflow's client would follow any URI, and send the password."""
         if not SERVED_ARTIFACTS.fullmatch(run.info.artifact_uri):
-            where = f"MLflow at {mask_secrets(self.uri)}"
+            where = f"MLflow at {mask_address(self.uri)}"
             raise TrackingError(f"{where} stores artifacts outside mlflow-artifacts:/, which is not supported")
         return MlflowArtifactsRepository(run.info.artifact_uri, self.uri)
 
@@ -442,7 +442,7 @@ class Mlflow:
     @contextmanager
     def _connect(self, *, writes: bool = False) -> Iterator[MlflowClient]:
         """Yield MLflow's client, and turn all of its errors into TrackingError."""
-        where = f"MLflow at {mask_secrets(self.uri)}"
+        where = f"MLflow at {mask_address(self.uri)}"
         if not (self._is_server or self.uri.startswith(SQLITE_PREFIX)):  # a locked database would wait for ever
             raise TrackingError(f"{where}: not an HTTP(S) or SQLite URI; connect through `mlflow server` instead")
         unrelated = sys.exception()  # Python links an error that the caller is handling to every new one
@@ -454,13 +454,24 @@ class Mlflow:
                         raise TrackingError(f"{where} is not writable")
                     stack.enter_context(_open_sqlite_file(self._file))
                 if self._client is None:
-                    self._client = MlflowClient(connection_uri(self.uri))
+                    self._client = _create_client(self.uri)
                 yield self._client
         except (MlflowException, SQLAlchemyError, OSError) as error:
             if isinstance(error, MlflowException) and error.get_http_status_code() in (401, 403):
                 remedy = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
                 raise TrackingError(f"{where} denied access: {remedy}") from error
             raise TrackingError(f"{where} is unavailable: {_quote(_find_cause(error, unrelated))}") from error
+
+
+def _create_client(uri: str) -> MlflowClient:
+    remedy = "check its syntax, and put any password in MLFLOW_TRACKING_PASSWORD"
+    invalid = TrackingError(f"MLflow at {mask_address(uri)}: not a valid URI; {remedy}")
+    if re.match(r"https?://.*\s.*@", uri, re.DOTALL):  # we could not find this password in MLflow's messages
+        raise invalid
+    try:
+        return MlflowClient(connection_uri(uri))
+    except ValueError:  # its message could quote the password
+        raise invalid from None
 
 
 def _name_file_tag(name: str) -> str:

@@ -125,6 +125,32 @@ def test_failed_commands_print_no_password(
     assert kept(checkout) == []
 
 
+@pytest.mark.parametrize(
+    "start",
+    [
+        "http://user:S3cr[x",
+        "http://user:x[S3cr]x",
+        "http://user:S3cr\u2100",
+        "http://user:S3cr S3cr",
+        "http://user:S3cr\nS3cr",
+        "http:///user:S3cr",
+        "http:/user:S3cr",
+        "user:S3cr",
+    ],
+)
+def test_a_malformed_uri_gives_an_error_without_its_password(
+    start: str, closed_port: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    uri = f"{start}@127.0.0.1:{closed_port}"
+    with pytest.raises(TrackingError) as caught:
+        Mlflow(uri, Path()).list_experiments()
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
+    assert main(["config", "site"]) == 0
+    for shown in (str(caught.value), capsys.readouterr().out):
+        assert f"***@127.0.0.1:{closed_port}" in shown
+        assert PART not in shown
+
+
 @pytest.mark.slow
 def test_successful_commands_print_no_password(
     checkout: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
