@@ -27,7 +27,7 @@ MAX_GAP = 1e-4  # a fit has not converged if its objective can provably fall by 
 MAX_ITERATIONS = 2000
 MAX_ROUNDS = 5  # the objective is unknown in advance, so scikit-learn is restarted with smaller tolerances
 FEATURE_NORM = 3.0  # at this typical length of a feature vector, L-BFGS finds the biases as fast as the weights
-# Up to this many weights, Newton's method is faster on a CPU: it needs a few iterations where L-BFGS needs hundreds.
+# Up to this many weights, a CPU can afford Newton's method, which needs a few iterations where L-BFGS needs hundreds.
 MAX_NEWTON_WEIGHTS = 1000
 INFINITE_BIAS = 1e30  # finite in float32 too, so that predictions can still be ranked
 
