@@ -52,7 +52,7 @@ def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun],
     """Sync to MLflow and read the results back. If MLflow is unreachable, warn and use the local records."""
     keys = [run.key for run in runs if run.status != "unreadable"]  # the command has already warned of these
     results = read_results(site.runs, keys, warn=print_notice)
-    begun = [one for one in expansions if results.list_records(one.runs())]
+    begun = [one for one in expansions if _has_begun(one, results)]
     if not begun:
         return results
     mlflow = open_mlflow(site)
@@ -90,10 +90,16 @@ def sync_home(site: Site) -> int:
             expansion = expand_experiment(find_experiment(name), profile)
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
             continue
-        if results.list_records(expansion.runs()):
+        if _has_begun(expansion, results):
             _sync(mlflow, [expansion], results, site)
             send_files([expansion], list_folder(experiment_folder(expansion.experiment, profile)), site)
     return mlflow.rows_sent
+
+
+def _has_begun(expansion: ExpandedTable, results: Results) -> bool:
+    """Return whether there is anything to send. The evaluation of a diverged encoder has a result, but no run."""
+    has_diverged = any(results.seed_state(replicate) == "diverged" for replicate in expansion.replicates)
+    return has_diverged or bool(results.list_records(expansion.runs()))
 
 
 def _sync(mlflow: Mlflow, expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, Copy]:

@@ -112,6 +112,19 @@ def test_a_diverged_seed_is_not_left_out_of_the_mean(workspace: Workspace) -> No
     assert mentions(workspace.do("run byol --set weights=mine", code=2).warnings, read_key(workspace))
 
 
+@pytest.mark.usefixtures("cheap_runs")
+@pytest.mark.parametrize("command", soak_except(["report later", "mlflow sync"], "report later"))
+def test_mlflow_has_the_evaluation_of_a_diverged_run(command: str, tmp_path: Path, data: Path) -> None:
+    """Nothing is evaluated, so the experiment has a result but no run of its own."""
+    workspace = Workspace(tmp_path / "checkout", data / "digits")  # the fixture would turn off MLflow
+    workspace.do(f"{TRAINING} --set lr={DIVERGING_LR}")
+    workspace.do("evaluate mine --name later")
+    workspace.do(command)
+    theirs = workspace.show("later", source=f"sqlite:///{workspace.home}/mlflow.db")
+    assert set(theirs.frame["state"]) == {"diverged"}
+    assert theirs.numbers == workspace.show("later").numbers
+
+
 @pytest.mark.parametrize("kind", soak_except(USES, "snapshots", "chain"))
 def test_results_follow_a_fix_to_the_code(workspace: Workspace, kind: str, tmp_path: Path, data: Path) -> None:
     workspace.do(TRAINING)
