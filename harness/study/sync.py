@@ -98,8 +98,9 @@ def sync_home(site: Site) -> int:
 
 def _has_begun(expansion: ExpandedTable, results: Results) -> bool:
     """Return whether there is anything to send. The evaluation of a diverged encoder has a result, but no run."""
-    has_diverged = any(results.seed_state(replicate) == "diverged" for replicate in expansion.replicates)
-    return has_diverged or bool(results.list_records(expansion.runs()))
+    if results.list_records(expansion.runs()):
+        return True
+    return any(results.seed_state(replicate) == "diverged" for replicate in expansion.replicates)
 
 
 def _sync(mlflow: Mlflow, expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, Copy]:
