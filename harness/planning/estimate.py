@@ -223,7 +223,7 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
     for run in plan.missing:
         workers, _ = find_fewest_gpus(plan, run, memory_gb)
         fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
-    return f"{describe_gpus_per_run(fewest)}; this is the minimum to fit in memory"
+    return f"{describe_gpus_per_run(fewest)}; with fewer, a run needs activation checkpointing or does not fit"
 
 
 def _describe_disk(schedule: Schedule) -> str:

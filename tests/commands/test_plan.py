@@ -81,6 +81,12 @@ def test_the_answer_comes_first_and_runs_are_listed_on_request(capsys: pytest.Ca
     assert count_missing(both) == 72, "the two tables share 6 of their 78 runs"
 
 
+def test_the_plan_says_that_checkpointing_allows_fewer_gpus(capsys: pytest.CaptureFixture[str]) -> None:
+    for options in ([], ["--gpus", "4"]):
+        assert main(["plan", "5b", "--cell", "byol", *IMAGENET, *options]) == 0
+        assert mentions(capsys.readouterr().out, "checkpointing")
+
+
 def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the costs of the tables add up to the total."""
     monkeypatch.setenv("HARNESS_DEVICES", "8")
