@@ -16,6 +16,7 @@ import math
 import types
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from importlib import import_module
 from typing import Any, Literal
 from unittest import mock
 
@@ -265,7 +266,7 @@ class Reckoning(TorchDispatchMode):
 
             return compile_graph
 
-        return aot_autograd(
+        compile_step = aot_autograd(
             fw_compiler=compiler(backward=False),
             bw_compiler=compiler(backward=True),
             inference_compiler=compiler(backward=False),
@@ -274,6 +275,13 @@ class Reckoning(TorchDispatchMode):
             # let kernels update the running statistics of batch norm in place, as torch's own compiler does
             keep_inference_input_mutations=True,
         )
+
+        def compile_fakes(graph: GraphModule, inputs: list[Any]) -> Any:
+            mode = TracingContext.get().fake_mode  # torch 2.10 refuses inputs from another FakeTensorMode
+            assert mode is not None
+            return compile_step(graph, [mode.from_tensor(one) for one in inputs])
+
+        return compile_fakes
 
 
 def fake_state(spec: PretrainSpec, mode: FakeTensorMode) -> TrainingState:
@@ -371,6 +379,7 @@ def main() -> None:
     options.add_argument("--profile", default="imagenet")
     chosen = options.parse_args()
     if chosen.gpus > 1:
+        import_module("torch.distributed._tools.fake_collectives")  # lets torch 2.10 exchange fake tensors
         dist.init_process_group("fake", rank=0, world_size=chosen.gpus, store=FakeStore())
     spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).replicates[0].encoder
     assert isinstance(spec, PretrainSpec)
