@@ -44,7 +44,6 @@ from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand_table
-from harness.models.resnet import ResNet
 from harness.planning.cost import host_update_s, read_network_costs
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import PretrainSpec
@@ -334,11 +333,16 @@ CROPPED = 660  # images a second that a core decodes, with two crops of each
 IMAGE = 113e3  # bytes of an image file
 
 
+def count_gradient_bytes(spec: PretrainSpec) -> int:
+    """Return the size of the float32 gradients of the encoder and of its heads, which the GPUs exchange in a step."""
+    parameters = fake_state(spec, FakeTensorMode()).method.parameters()
+    return 4 * sum(parameter.numel() for parameter in parameters if parameter.requires_grad)
+
+
 def scaling(
-    kernels: list[Kernel], messages: int, images: int, gpu: Machine, update: int, host_s: float
+    kernels: list[Kernel], messages: int, gradients: int, images: int, gpu: Machine, update: int, host_s: float
 ) -> Iterator[dict[str, Any]]:
     """Estimate the time of a step on 1 to 64 GPUs, given the kernels that process `images` images on one GPU."""
-    gradients = 4 * sum(parameter.numel() for parameter in ResNet("resnet50").parameters())
     for gpus in (1, 2, 4, 8, 16, 32, 64):
         passes = max(1, update // gpus // AT_ONCE)
         own = update // gpus // passes
@@ -393,6 +397,7 @@ def main() -> None:
             scaling(
                 kernels,
                 collectives,
+                count_gradient_bytes(spec),
                 chosen.images,
                 GPUS[chosen.scaling],
                 4096,
