@@ -39,7 +39,7 @@ from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
 from harness.tracking.sqlite_file import find_sqlite_file
-from tests.support import CHECKOUT, copy_declarations, python_path
+from tests.support import copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.mock_cuda import find_missing_requirement, install_mock_cuda
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
@@ -302,7 +302,7 @@ def tiny() -> tuple[PretrainSpec, LinearSpec]:
 @pytest.fixture
 def edit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str, str], None]:
     """Copy experiments/ into the test's folder and return `edit(file, old, new)`, which changes a file of the copy."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    copy_declarations(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
 
@@ -339,9 +339,11 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
 
 
 @pytest.fixture
-def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Let commands run in an empty folder, which is also HARNESS_HOME, and use the tables of this checkout."""
-    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+def elsewhere(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let commands run in an empty folder, which is also HARNESS_HOME, with a checkout in another folder."""
+    root = tmp_path_factory.mktemp("checkout")
+    copy_declarations(root)
+    monkeypatch.setenv("HARNESS_ROOT", str(root))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     return tmp_path
@@ -358,7 +360,7 @@ def home_with_garbage(
     runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> tuple[Path, Path]:
     """Make two folders for `harness clean`: checkpoints of a finished run, and a run that goes only if named."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    copy_declarations(tmp_path)
     for table in (tmp_path / "experiments" / "tables").iterdir():
         if table.name != "table5b.yaml":
             table.unlink()

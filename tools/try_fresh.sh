@@ -14,7 +14,9 @@ roots=${FRESH_ROOTS:-$(mktemp -d)}
 mkdir -p "$roots"
 micromamba=$(command -v micromamba || true)
 import_ffcv=".venv/bin/python -c 'import harness.data.loading.ffcv_reader'"
-commands=${FRESH_COMMANDS:-"time make table5b && test ! -e .venv/ffcv && time make test${micromamba:+ && $import_ffcv}"}
+make_table="time make table5b && test ! -e .venv/ffcv && cp -r tables/built ../built"
+make_test="time make test && diff -r ../built tables/built" # the tests must leave the table unchanged
+commands=${FRESH_COMMANDS:-"$make_table && $make_test${micromamba:+ && $import_ffcv}"}
 # Only the packages that the README asks for.
 readme_packages=git,make,python3,python3-venv,ca-certificates
 

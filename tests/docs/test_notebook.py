@@ -18,7 +18,7 @@ import pytest
 from harness.cli import parse_arguments
 from harness.config.expand import expand_table
 from harness.core.paths import record_trust
-from tests.support import CHECKOUT
+from tests.support import CHECKOUT, copy_declarations
 from tests.support.messages import mentions, raises_naming
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
@@ -39,8 +39,8 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     monkeypatch.setitem(sys.modules, "IPython", SimpleNamespace(display=display))
     variables: dict[str, Any] = {"shown": shown}
     execute_cells(variables, "settings")
-    for part in ("experiments", "tables", "docs/results"):
-        shutil.copytree(CHECKOUT / part, tmp_path / variables["FOLDER"] / part, ignore=shutil.ignore_patterns("built"))
+    copy_declarations(tmp_path / variables["FOLDER"])
+    shutil.copytree(CHECKOUT / "docs/results", tmp_path / variables["FOLDER"] / "docs/results")
     for name in list(os.environ):
         if name.startswith(("HARNESS_", "RAY_", "MLFLOW_")):
             monkeypatch.delenv(name)

@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.models.resnet import ResNet
 from harness.planning.site import check_tables_writable, read_site
+from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 
 HOME = Path("/somewhere")
@@ -163,7 +164,7 @@ def test_the_name_of_an_example_is_no_site() -> None:
         read_site()
 
 
-@pytest.mark.parametrize("path", sorted(project_root().glob("cluster/sites/*.yaml")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", sorted(CHECKOUT.glob("cluster/sites/*.yaml")), ids=lambda path: path.stem)
 def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
     """Check that the example site files are valid, including the lines that are commented out."""
     lines = [line.removeprefix("# ") for line in path.read_text().splitlines()]

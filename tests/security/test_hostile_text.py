@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from harness.core.text import escape_controls, print_line, print_notice
 from harness.reporting.latex import escape_latex
 from harness.reporting.markdown import escape_markdown
 from harness.tracking.results_file import write_results_file
-from tests.support import CHECKOUT
+from tests.support import copy_declarations
 from tests.support.generated_results import GeneratedResults
 from tests.support.messages import raises_naming
 
@@ -75,7 +74,7 @@ HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb
 @pytest.mark.parametrize("name", HOSTILE)
 def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that cell names cannot be spreadsheet formulas, because the CSV contains them unchanged."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    copy_declarations(tmp_path)
     table = tmp_path / "experiments" / "tables" / "table5b.yaml"
     content = yaml.safe_load(table.read_text())
     content["cells"] = [{"id": name, "set": {}}]

@@ -16,7 +16,6 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.tracking.records import MetricLog, Record, RecordError, RunsFolder
-from tests.support import CHECKOUT
 
 OUT = (
     "..",
@@ -74,10 +73,6 @@ def test_names_of_declarations_cannot_contain_a_path(name: str) -> None:
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    for name in list(os.environ):
-        if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_")):
-            monkeypatch.delenv(name)
-    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home" / "in"))
     (tmp_path / "home" / "in" / "runs").mkdir(parents=True)
     monkeypatch.chdir(tmp_path)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 import time
@@ -84,9 +83,6 @@ def closed_port() -> Iterator[int]:
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a checkout; its HARNESS_HOME contains a finished sweep and one more run."""
     copy_declarations(tmp_path)
-    for name in list(os.environ):
-        if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_")):
-            monkeypatch.delenv(name)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)

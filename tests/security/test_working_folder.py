@@ -69,7 +69,11 @@ INVOCATIONS: dict[str, tuple[str, int, dict[str, str]]] = {
     "mlflow sync": ("", 0, {}),
     "export results": ("--out results.json", 0, {}),
     "report": ("table5b own --from results.json", 0, {}),
-    "report --pdf": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
+    "report --pdf": (
+        "table5b --from laptop.json.gz",
+        0,
+        {"HARNESS_ROOT": os.environ["HARNESS_ROOT"]},
+    ),
     "export": ("table5b:byol", 0, {}),
     "clean --retire": ("{key} --reason test", 0, {}),
     "clean": ("--yes", 0, {}),

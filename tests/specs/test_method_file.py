@@ -19,7 +19,6 @@ from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.study.study import Study
-from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
@@ -106,7 +105,6 @@ def test_a_recipe_cannot_name_a_file(tmp_path: Path) -> None:
 
 @pytest.fixture(autouse=True)
 def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
 

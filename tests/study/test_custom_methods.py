@@ -16,7 +16,6 @@ from harness.config.labels import UNTRAINED_TITLE
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder, read_spec, write_spec
-from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
@@ -28,7 +27,6 @@ SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
 @pytest.fixture(autouse=True)
 def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run each test in a folder that contains only the method mine.py, with its own HARNESS_HOME."""
-    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
     shutil.copy(EXAMPLE_METHODS["barlow_twins"], "mine.py")

@@ -21,7 +21,6 @@ from harness.study.search import declare_best
 from harness.tracking.mlflow_rows import describe_view
 from harness.tracking.records import Record, RunsFolder, snapshot_file
 from harness.tracking.results import Results
-from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import read_plan, read_weights, run_here
 from tests.support.sweeps import declare, finish
@@ -40,7 +39,6 @@ def trained_home(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
     home = tmp_path_factory.mktemp("snapshots")
     shutil.copytree(data / "digits", home / "data" / "digits")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("HARNESS_ROOT", str(CHECKOUT))
         patch.setenv("HARNESS_HOME", str(home))
         run_here(*TRAINING, "--snapshot-every", "1")
     return home

@@ -17,6 +17,7 @@ def python_path(*folders: str | Path) -> dict[str, str]:
 
 
 def copy_declarations(root: Path) -> None:
-    """Copy experiments/ and tables/, without built tables, into a temporary checkout."""
+    """Copy experiments/ and tables/, without reports and imported encoders, into a temporary checkout."""
+    outputs = shutil.ignore_patterns("built", "imported")
     for folder in ("experiments", "tables"):
-        shutil.copytree(CHECKOUT / folder, root / folder, ignore=shutil.ignore_patterns("built"))
+        shutil.copytree(CHECKOUT / folder, root / folder, ignore=outputs, dirs_exist_ok=True)

@@ -12,7 +12,7 @@ from typing import Any
 
 import pandas as pd
 
-from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 from tests.support.yaml_files import edit_yaml
 
@@ -32,8 +32,7 @@ class Checkout:
         """
         self.root, self.home, self.elsewhere = folder / "root", folder / "home", folder / "elsewhere"
         self.elsewhere.mkdir(parents=True)
-        shutil.copytree(CHECKOUT / "experiments", self.root / "experiments")
-        shutil.copytree(CHECKOUT / "tables", self.root / "tables", ignore=shutil.ignore_patterns("built"))
+        copy_declarations(self.root)
         with edit_yaml(self.root / "experiments" / "tables" / "table5b.yaml") as table:
             kept = [cell for cell in table["cells"] if cell["id"] in CELLS]
             table["cells"] = [{"id": name, "set": changes} for name, changes in cells.items()] if cells else kept

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -36,7 +35,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec, write_spec
-from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support import GOLDEN_FOLDER, copy_declarations
 from tests.support.memory_store import MemoryStore
 from tests.support.messages import mentions, raises_naming
 from tests.support.table_notes import note_lines
@@ -122,8 +121,7 @@ def test_a_table_cell_names_an_import(
     runs: RunsFolder, data: Path, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
     """Check that a table can evaluate an imported encoder, which is never trained and is named in its notes."""
-    ours = CHECKOUT / "experiments"
-    shutil.copytree(ours, tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
+    copy_declarations(tmp_path / "checkout")
     (tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml").write_text(TABLE)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
@@ -154,7 +152,7 @@ def test_a_table_cell_names_an_import(
 
 
 def test_an_imported_cell_cannot_change_settings(imported: Callable[..., object], tmp_path: Path) -> None:
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
+    copy_declarations(tmp_path / "checkout")
     path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
     path.write_text(TABLE)
     with raises_naming(ConfigError, "theirs"):

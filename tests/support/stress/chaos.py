@@ -21,6 +21,7 @@ from typing import Any
 
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
+from tests.support.isolation import isolate_from_user
 from tests.support.stress.sweep_faults import COMMAND, DisturbedSweep, Fault
 from tests.support.stress.sweep_outcome import assert_same_outcome, last_step
 from tests.support.yaml_files import edit_yaml
@@ -107,7 +108,10 @@ def main() -> int:
     parser.add_argument("--seed", type=int, nargs="+", default=[0], help="one sweep for each (default: 0)")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="a new folder for all files, which stays")
     chosen = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="harness-chaos-", ignore_cleanup_errors=True) as scratch:
+    with (
+        isolate_from_user(),
+        tempfile.TemporaryDirectory(prefix="harness-chaos-", ignore_cleanup_errors=True) as scratch,
+    ):
         chaos = ChaosTest(chosen.keep or Path(scratch), _say)
         for seed in chosen.seed:
             chaos.run_with_faults(seed, draw_faults(seed), rival=True)
