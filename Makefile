@@ -143,11 +143,12 @@ calibrate: .venv/dev .venv/ffcv ## recount the FLOPs and memory of networks and 
 
 SCHEMA = .venv/bin/check-jsonschema --force-filetype yaml
 
-check: .venv/dev ## check style, types, import contracts, shell scripts, schemas, and known vulnerabilities of the locked packages
+check: .venv/dev ## check style, types, imports, declared dependencies, shell scripts, schemas, and known vulnerabilities of the locked packages
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
+	@.venv/bin/deptry harness
 	@PATH=".venv/bin:$$PATH" shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
 	@.venv/bin/hadolint --failure-threshold info cluster/docker/Dockerfile
 	@$(SCHEMA) --builtin-schema vendor.github-workflows .github/workflows/*
