@@ -71,6 +71,9 @@ plan-table% plan-figure%: $(call needs) ## estimate the cost of a table or figur
 smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) ## try each type of run in a table for a few steps, and report problems
 	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS) $(SLURM_OPTIONS)
 
+# These targets are meant for GPUs. PROFILE tells that to tools/setup.sh, which chooses the build of torch.
+accept accept-cifar10: export PROFILE = imagenet
+
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
 	@$(HARNESS) run experiments/accept_cifar10.yaml --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 

@@ -46,6 +46,7 @@ jobs:
           make .venv/dev
           .venv/bin/python -m pytest -m 'not (slow or soak)' tests/methods tests/data/loading
 
+  # Unlike .ci/run, this job leaves the choice of torch to make, so it tests the CPU build that a laptop gets.
   docs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

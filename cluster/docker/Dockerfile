@@ -32,6 +32,7 @@ COPY cluster/docker/ray.txt cluster/docker/ray.txt
 COPY tools/opencv /opt/opencv
 ENV PKG_CONFIG_PATH=/opt/opencv
 # The lock file gives versions and hashes; the extras of pyproject.toml select the packages, without those for development.
+# Unlike `make setup`, this never chooses the CPU build: on x86-64, the locked torch is the one for CUDA 12.
 RUN --mount=type=secret,id=uv,target=/etc/uv/uv.toml \
     --mount=type=cache,target=/root/.cache/uv \
     python3 -m venv --without-pip .venv \
@@ -81,8 +82,9 @@ ENV PATH=/opt/harness/.venv/bin:${PATH}:/usr/local/nvidia/bin \
 RUN echo "export PATH=${PATH}" >/etc/profile.d/harness.sh
 WORKDIR /opt/harness
 USER 10001:10001
-# Fail the build if a library is missing, or if a login shell does not find Ray.
+# Fail the build if a library or CUDA is missing, or if a login shell does not find Ray.
 RUN python -c 'import ffcv, mlflow, ray.dashboard.optional_deps, ray.train, ray.tune, torchvision, transformers' \
+ && python -c 'import platform, torch; assert torch.version.cuda or platform.machine() != "x86_64"' \
  && bash -lc 'ray --version'
 ENTRYPOINT ["tini", "--"]
 CMD ["harness", "--help"]

@@ -14,7 +14,7 @@ setup_commands:
   # `ray down` runs `ray stop` on the head, so ray must be in PATH. The workers stop a minute after they lose the head.
   - grep -qs /shared/byol-tables ~/.bashrc || echo 'export PATH=/shared/byol-tables/.venv/bin:$PATH' >>~/.bashrc
 head_setup_commands:
-  - make -C /shared/byol-tables setup
+  - HARNESS_TORCH=cuda make -C /shared/byol-tables setup  # the workers need CUDA, even if the head has no GPU
   # Without a token, anyone who can reach Ray could execute code as this user.
   - test -s /shared/byol/ray-token || (umask 077; openssl rand -hex 32 | tr -d '\n' >/shared/byol/ray-token)
 

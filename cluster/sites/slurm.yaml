@@ -1,4 +1,5 @@
 # A SLURM cluster. Copy this file, and fill in the shared folders and the job's resources; ${NAME} is an environment variable.
+# Install with `HARNESS_TORCH=cuda make setup`, so that the jobs can use GPUs.
 home: /shared/${USER}/byol  # runs and results: tens of GB, on a file system that every node mounts at this path
 data: /shared/datasets/byol  # datasets written by `harness prepare`, shared by all users
 scratch: /tmp  # on each node's local disk, for copies of the datasets; prefer ${SLURM_TMPDIR} if your site sets it

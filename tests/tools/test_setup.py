@@ -5,9 +5,13 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
+import sysconfig
 import tomllib
+import venv
+import zipfile
 from importlib import metadata
 from pathlib import Path
 
@@ -38,6 +42,16 @@ UV = """case $2 in
 esac"""
 UNAME = 'if [ "$1" = -s ]; then echo "${SYSTEM% *}"; else echo "$SYSTEM"; fi'
 PC, ARM_SERVER, MAC = "Linux x86_64", "Linux aarch64", "Darwin arm64"
+# In place of uv: the real uv for torch's CPU build and for what is installed, and the program above for the rest.
+UV_WITH_REAL_CPU_BUILD = f"""case $* in
+  *--torch-backend* | *freeze* | *uninstall*) exec {sysconfig.get_path("scripts")}/uv "$@" ;;
+esac
+{UV}"""
+SCHEDULERS = ("sbatch", "qsub", "bsub", "condor_submit", "flux", "oarsub")
+needs_laptop = pytest.mark.skipif(
+    Path("/proc/driver/nvidia").exists() or any(map(shutil.which, ("nvidia-smi", *SCHEDULERS))),
+    reason="this machine has an NVIDIA driver or a batch scheduler",
+)
 PLATFORMS = {
     PC: {"sys_platform": "linux", "platform_machine": "x86_64"},
     ARM_SERVER: {"sys_platform": "linux", "platform_machine": "aarch64"},
@@ -56,19 +70,26 @@ def read_lock_file(lock: Path, system: str = PC) -> dict[str, SpecifierSet]:
     return versions
 
 
+def write_program(path: Path, body: str) -> None:
+    """Write a shell script, unless the test has provided this program."""
+    if not path.exists():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/usr/bin/env bash\n{body}\n")
+        path.chmod(0o755)
+
+
 def run_make(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
     """Run make in a copy of the files that it needs to install."""
     if not (folder / "Makefile").exists():
         shutil.copytree(CHECKOUT / "tools", folder / "tools")
+        shutil.copytree(CHECKOUT / "experiments" / "profiles", folder / "experiments" / "profiles")
         for name in ("Makefile", "requirements.lock", "pyproject.toml"):
             shutil.copy(CHECKOUT / name, folder)
     for log in ("requested", "unhashed", "removed"):
         (folder / log).write_text("")
     programs = folder / ".venv" / "bin"
-    programs.mkdir(parents=True, exist_ok=True)
     for name, body in {"python": "", "harness": "", "uv": UV, "uname": UNAME}.items():
-        (programs / name).write_text(f"#!/usr/bin/env bash\n{body}\n")
-        (programs / name).chmod(0o755)
+        write_program(programs / name, body)
     # A conda that fails keeps the scripts from calling apt-get.
     environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_PYTHON": "true", "HARNESS_CONDA": "false"}
     environment["SYSTEM"] = PC
@@ -89,7 +110,13 @@ def requested_cuda(folder: Path, system: str = PC) -> list[str]:
 
 @pytest.mark.parametrize(
     ("system", "choice", "cuda"),
-    [(PC, "", ["12"]), (PC, "newest", ["13"]), (ARM_SERVER, "", ["13"]), (ARM_SERVER, "cpu", []), (MAC, "", [])],
+    [
+        (PC, "cuda", ["12"]),
+        (PC, "newest", ["13"]),
+        (ARM_SERVER, "cuda", ["13"]),
+        (ARM_SERVER, "cpu", []),
+        (MAC, "", []),
+    ],
 )
 def test_each_platform_gets_its_torch_with_hashes(tmp_path: Path, system: str, choice: str, cuda: list[str]) -> None:
     ended = run_make(tmp_path, "setup", SYSTEM=system, HARNESS_TORCH=choice)
@@ -108,6 +135,101 @@ def test_the_cpu_build_leaves_out_cuda_and_only_its_two_packages_lack_hashes(tmp
     left_out = locked.keys() - read_lock_file(tmp_path / "requested").keys()
     cuda = {name for name in locked if name.startswith(("nvidia-", "cuda-"))}
     assert left_out == {"torch", "torchvision", "triton", "ffcv"} | cuda
+
+
+def installed_build(folder: Path) -> str:
+    return (folder / ".venv" / "torch").read_text().strip()
+
+
+@needs_laptop
+@pytest.mark.parametrize(
+    ("words", "program", "build"),
+    [
+        ("setup", "", "cpu"),
+        ("table5b PROFILE=cpu-evening RAY_ADDRESS=local", "", "cpu"),
+        ("setup", "nvidia-smi", "cuda12"),
+        ("setup", "sbatch", "cuda12"),
+        ("setup", "qsub", "cuda12"),
+        ("table5b RAY_ADDRESS=head:6379", "", "cuda12"),
+        (f"setup HARNESS_SITE={CHECKOUT}/cluster/sites/onprem.yaml", "", "cuda12"),
+        ("table5b PROFILE=imagenet", "", "cuda12"),
+        ("table5b PROFILE=mine.yaml", "", "cuda12"),
+        ("accept-cifar10", "", "cuda12"),
+    ],
+)
+def test_cuda_is_downloaded_only_if_gpus_may_be_used(tmp_path: Path, words: str, program: str, build: str) -> None:
+    if program:
+        write_program(tmp_path / ".venv" / "bin" / program, "")
+    ended = run_make(tmp_path, *words.split())
+    assert ended.returncode == 0, ended.stderr
+    assert installed_build(tmp_path) == build
+    assert requested_cuda(tmp_path) == ([] if build == "cpu" else ["12"])
+
+
+def set_up_with_real_uv(folder: Path, **variables: str) -> list[str]:
+    """Set up a new .venv, in which uv really installs the CPU build; return the packages of torch that it contains."""
+    venv.create(folder / ".venv", symlinks=True)
+    (packages,) = folder.glob(".venv/lib/python*/site-packages")
+    (packages / "pip.py").touch()  # pip would install uv
+    write_program(folder / ".venv" / "bin" / "uv", UV_WITH_REAL_CPU_BUILD)
+    ended = run_make(folder, "setup", UV_CACHE_DIR=str(folder / "cache"), HARNESS_WITHOUT_FFCV="1", **variables)
+    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (folder / ".venv" / "ready").exists()
+    return sorted(module.stem for module in packages.glob("torch*.py"))
+
+
+def write_cpu_index(folder: Path, code: str) -> str:
+    """Write wheels in place of the locked CPU builds, and return a settings file with which uv finds only these."""
+    folder.mkdir()
+    locked = read_lock_file(CHECKOUT / "requirements.lock")
+    for name in ("torch", "torchvision"):
+        version = str(locked[name]).removeprefix("==") + "+cpu"
+        facts = f"{name}-{version}.dist-info"
+        files = {
+            f"{name}.py": code,
+            f"{facts}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n",
+            f"{facts}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        }
+        files[f"{facts}/RECORD"] = "".join(f"{path},,\n" for path in [*files, f"{facts}/RECORD"])
+        with zipfile.ZipFile(folder / f"{name}-{version}-py3-none-any.whl", "w") as wheel:
+            for path, text in files.items():
+                wheel.writestr(path, text)
+    (folder / "uv.toml").write_text(f"no-index = true\nfind-links = ['{folder}']\n")
+    return str(folder / "uv.toml")
+
+
+@needs_laptop
+def test_a_laptop_gets_the_cpu_build_from_an_index(tmp_path: Path) -> None:
+    settings = write_cpu_index(tmp_path / "index", code="")
+    assert set_up_with_real_uv(tmp_path, UV_CONFIG_FILE=settings) == ["torch", "torchvision"]
+    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cpu", [])
+
+
+@needs_laptop
+def test_a_cpu_build_that_cannot_be_imported_is_replaced(tmp_path: Path) -> None:
+    settings = write_cpu_index(tmp_path / "index", code="raise ImportError('libgomp')")
+    assert set_up_with_real_uv(tmp_path, UV_CONFIG_FILE=settings) == []
+    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda12", ["12"])
+    assert "libgomp" in (tmp_path / ".venv" / "torch.log").read_text()
+
+
+@needs_laptop
+@pytest.mark.parametrize("index", ["refuses", pytest.param("never answers", marks=pytest.mark.slow)])
+def test_a_laptop_that_reaches_only_pypi_gets_the_cuda_build(tmp_path: Path, index: str) -> None:
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))
+        if index == "never answers":
+            proxy.listen()
+        assert set_up_with_real_uv(tmp_path, HTTPS_PROXY=f"http://127.0.0.1:{proxy.getsockname()[1]}") == []
+    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda12", ["12"])
+
+
+@pytest.mark.parametrize(("before", "after"), [("cpu", "cuda12"), ("newest", "newest")])
+def test_asking_for_cuda_replaces_only_the_cpu_build(tmp_path: Path, before: str, after: str) -> None:
+    run_make(tmp_path, "setup", HARNESS_TORCH=before)
+    run_make(tmp_path, "setup", HARNESS_TORCH="cuda")
+    assert installed_build(tmp_path) == after
+    assert bool((tmp_path / "removed").read_text()) == (before != after)
 
 
 def test_a_mac_gets_neither_ffcv_nor_opencv(tmp_path: Path) -> None:
@@ -140,7 +262,7 @@ def test_an_unavailable_torch_leaves_the_environment_intact(
     assert mentions(ended.stderr, f"HARNESS_TORCH={choice}")
     assert not (tmp_path / "removed").read_text()
     assert (tmp_path / ".venv" / "ready").exists()
-    assert (tmp_path / ".venv" / "torch").read_text().strip() == "newest"
+    assert installed_build(tmp_path) == "newest"
 
 
 def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:

@@ -41,7 +41,7 @@ class RealSlurm:
                 (self.checkout / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(CHECKOUT / name, self.checkout / name)
         self.control("online", "root", f"chown -R {USER} ~{USER}/harness/*")
-        self.control("online", USER, "cd ~/harness; make .venv/ffcv")
+        self.control("online", USER, "cd ~/harness; HARNESS_TORCH=cuda make .venv/ffcv")
 
     def run(self, command: str, check: bool = True) -> str:
         return self.control("on", "login", USER, f"cd ~/harness\n{self.preamble}\n{command}", check=check)
