@@ -12,7 +12,7 @@ from typing import Any
 
 from harness.commands.arguments import positive_int
 from harness.config.site_settings import SITE_VARIABLES
-from harness.core.errors import ConfigError
+from harness.core.errors import CPU_BUILD_REMEDY, ConfigError
 from harness.core.text import print_line, print_notice
 from harness.launch.slurm import prepare_job, require_login_node
 from harness.planning.site import read_site
@@ -90,6 +90,9 @@ class Submission:
         if is_dry_run:
             print_line(f"would submit: {shlex.join(job.sbatch_command(checked.words))}")
             return 0
+        if self.uses_gpus and job.sends_cpu_build_to_gpus():
+            checked.on_refused()
+            raise ConfigError("--submit: the job requests GPUs, but torch is built for CPUs only", CPU_BUILD_REMEDY)
 
         try:
             number = job.submit(checked.words)

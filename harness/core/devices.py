@@ -19,7 +19,7 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.core.errors import ConfigError, first_line
+from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, first_line
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
@@ -29,7 +29,6 @@ DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
 # the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
 OLDEST_DRIVER = {"12": 525, "13": 580}
 CUDA_12_COMMAND = "`HARNESS_TORCH=cuda12 make setup`"
-CUDA_13_COMMAND = "`HARNESS_TORCH=newest make setup`"
 
 
 def is_accelerator(device: torch.device) -> bool:
@@ -119,8 +118,7 @@ def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
     """Return what to do if torch, built for the CUDA version `build`, cannot compute on a GPU with this driver."""
     has_cuda_12_build = platform.machine() != "aarch64"  # PyPI has none for ARM machines such as the GH200
     if build is None:
-        command = CUDA_12_COMMAND if has_cuda_12_build else CUDA_13_COMMAND
-        return f"install torch with CUDA ({command}), or set CUDA_VISIBLE_DEVICES='' to train on the CPU"
+        return f"{CPU_BUILD_REMEDY}, or set CUDA_VISIBLE_DEVICES='' to train on the CPU"
     needed = OLDEST_DRIVER.get(build.partition(".")[0])
     if needed is None:
         return f"install a driver for CUDA {build}"

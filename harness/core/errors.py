@@ -7,6 +7,7 @@ import errno
 GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
 PROCESS_DIED = "its process died: killed, crashed, out of memory, or lost with its node"
 PORTING_ADVICE = "docs/coming-from.md shows how to translate a solo-learn config into a recipe"
+CPU_BUILD_REMEDY = "install torch with CUDA (`HARNESS_TORCH=cuda make setup`)"
 
 
 class UserError(Exception):

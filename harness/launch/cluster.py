@@ -20,7 +20,7 @@ from ray._private import ray_constants
 from ray.exceptions import GetTimeoutError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, UserError, first_line
 from harness.core.parallel_map import usable_cores
 from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
 from harness.core.text import mask_secrets, print_notice
@@ -229,6 +229,8 @@ def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None
     for package, installed in package_versions().items():
         if installed != versions[package]:
             remedy = "install the same requirements.lock on all nodes, or share one .venv"
+            if installed.endswith("+cpu") != versions[package].endswith("+cpu"):
+                remedy = f"on the machine with the CPU build, {CPU_BUILD_REMEDY}"
             raise ConfigError(f"node {name} has {package} {installed} instead of {versions[package]}", remedy)
     for folder in folders:
         if not os.path.isdir(folder):

@@ -63,6 +63,15 @@ class Job:
     def asks_for_cores(self) -> bool:
         return any(name in self.options for name in (*CORE_OPTIONS, "exclusive"))
 
+    def sends_cpu_build_to_gpus(self) -> bool:
+        """Return whether the job gets GPUs that this torch cannot use; a launcher's container has its own torch."""
+        gets_gpus = _names_gpus(self.options) and _read_gpu_request(self.options).rpartition(":")[2] != "0"
+        if not gets_gpus or self.environment[SITE_VARIABLES["launcher"]]:
+            return False
+        import torch  # noqa: PLC0415  # takes seconds
+
+        return torch.version.cuda is None
+
     def log_file(self, number: str) -> str:
         """Return the path of the job's log; for an array, a pattern that matches all its logs."""
         if "array" not in self.options:

@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import torch
 
 from harness.cli import main
 from harness.config.expand import expand_table
@@ -169,6 +170,36 @@ def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.Capt
         (line,) = (line for line in capsys.readouterr().out.splitlines() if "x H100" in line)
         hours.append(line.partition(":")[2])
     assert hours[0] == hours[1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "site", "is_refused"),
+    [
+        ("run 5b --cell=byol --gpus-per-node=8", "", True),
+        ("doctor 5b --cell=byol", "sbatch: --gres=gpu", True),
+        ("run 5b --cell=byol --gpus-per-node=8", "launcher: apptainer exec x.sif", False),
+        ("run 5b --cell=byol --gpus-per-node=8 --dry-run", "", False),
+        ("run 5b --cell=byol --gpus-per-node=0", "sbatch: --gpus-per-node=8", False),
+        ("doctor 5b --cell=byol", "sbatch: --gres=gpu:0", False),
+        ("prepare digits --gpus-per-node=1", "", False),
+    ],
+)
+def test_a_cpu_build_of_torch_is_not_sent_to_gpus(
+    queued: Path,
+    command: str,
+    site: str,
+    is_refused: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr(torch.version, "cuda", None)
+    Path("site.yaml").write_text(site or "{}")
+    assert main([*command.split(), "--submit"]) == (2 if is_refused else 0)
+    assert queued.exists() == (not is_refused and "--dry-run" not in command)
+    if is_refused:
+        assert mentions(capsys.readouterr().err, "HARNESS_TORCH=cuda make setup")
+        assert not list(Path("home").glob("jobs/*"))
 
 
 @pytest.mark.slow

@@ -18,8 +18,8 @@ from harness.core.errors import ConfigError
 from harness.planning.machines import list_local_gpus
 from tests.support.messages import mentions, raises_naming
 
-CUDA_12, CUDA_13 = "HARNESS_TORCH=cuda12", "HARNESS_TORCH=newest"
-ALL_ADVICE = (CUDA_12, CUDA_13, "525", "580", "14.0", "nvidia-smi", "CUDA_VISIBLE_DEVICES")
+CUDA_12, ANY_CUDA = "HARNESS_TORCH=cuda12", "HARNESS_TORCH=cuda"
+ALL_ADVICE = (CUDA_12, ANY_CUDA, "525", "580", "14.0", "nvidia-smi", "CUDA_VISIBLE_DEVICES")
 TYPES = (np.bool_, np.uint8, np.int64, np.float32, np.float64)
 SHAPES = arrays_of.array_shapes(min_dims=1, max_dims=2, min_side=0, max_side=5)
 
@@ -48,9 +48,9 @@ def test_arrays_keep_their_type_and_shape(arrays: list[np.ndarray]) -> None:
         ("x86_64", "unknown", "13.0", {"580"}),
         ("x86_64", "580.65.06", "14.0", {"14.0"}),
         ("x86_64", "580.65.06", "13.0", {"nvidia-smi", CUDA_12}),
-        ("x86_64", "580.65.06", None, {CUDA_12, "CUDA_VISIBLE_DEVICES"}),
+        ("x86_64", "580.65.06", None, {ANY_CUDA, "CUDA_VISIBLE_DEVICES"}),
         # There is no torch for CUDA 12 on ARM, so this advice would lead back to a torch without CUDA.
-        ("aarch64", "570.86.15", None, {CUDA_13, "CUDA_VISIBLE_DEVICES"}),
+        ("aarch64", "570.86.15", None, {ANY_CUDA, "CUDA_VISIBLE_DEVICES"}),
         ("aarch64", "570.86.15", "13.0", {"580"}),
         ("aarch64", "580.65.06", "13.0", {"nvidia-smi"}),
     ],

@@ -158,3 +158,12 @@ def test_the_runs_that_still_fit_are_finished(fake: FakeCluster, monkeypatch: py
     assert sorted(outcome.statuses.values()) == ["done", "done", "failed", "skipped"]
     (key,) = outcome.errors
     assert fake.site.runs.read(key) is None, "another job may still train it"
+
+
+@pytest.mark.parametrize(("driver", "node"), [("2.10.0+cpu", "2.10.0"), ("2.16.0", "2.10.0+cpu")])
+def test_a_cpu_build_beside_a_cuda_build_gets_the_command_that_replaces_it(
+    driver: str, node: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cluster, "package_versions", lambda: {"torch": node})
+    with raises_naming(ConfigError, driver, node, "HARNESS_TORCH=cuda make setup"):
+        cluster.check_this_node({"torch": driver}, [])
