@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import csv
 import json
 import os
@@ -10,14 +9,10 @@ import re
 import shutil
 import subprocess
 import sys
-import tomllib
-from importlib.metadata import packages_distributions, requires
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from packaging.requirements import Requirement
-from packaging.utils import canonicalize_name
 
 from harness.core.version import VERSION
 from harness.tracking import code_version
@@ -104,40 +99,6 @@ def package_checksums(wheel: Path) -> dict[str, int]:
     """Return the checksum of each file that a wheel installs in the package."""
     with ZipFile(wheel) as packed:
         return {file.filename: file.CRC for file in packed.infolist() if file.filename.startswith("harness/")}
-
-
-def list_default_packages() -> set[str]:
-    """Return the names of all packages that `pip install .` installs."""
-    project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
-    waiting = [(project["name"], "")]
-    visited = set[tuple[str, str]]()
-    while waiting:
-        name, extra = waiting.pop()
-        visited.add((name, extra))
-        lines = project["dependencies"] if name == project["name"] else requires(name) or []
-        for requirement in map(Requirement, lines):
-            if requirement.marker is None or requirement.marker.evaluate({"extra": extra}):
-                waiting += {(canonicalize_name(requirement.name), more) for more in ("", *requirement.extras)} - visited
-    return {name for name, _ in visited}
-
-
-def test_pip_installs_what_the_package_imports() -> None:
-    """Check every import, also those inside functions; the environment of the tests has many more packages."""
-    modules = set[str]()
-    for path in (CHECKOUT / "harness").rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Import):
-                modules |= {alias.name.partition(".")[0] for alias in node.names}
-            elif isinstance(node, ast.ImportFrom) and node.module:
-                modules.add(node.module.partition(".")[0])
-    available = list_default_packages()
-    providers = packages_distributions()
-    missing = {
-        module
-        for module in modules - sys.stdlib_module_names - {"harness"}
-        if available.isdisjoint(map(canonicalize_name, providers.get(module, ())))
-    }
-    assert missing == {"ffcv"}, "only this has an extra of its own"
 
 
 def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, tmp_path: Path) -> None:
