@@ -1,19 +1,18 @@
 # The commands of this project. Each of them sets up .venv on first use; `make help` lists them.
-PROFILE ?= laptop
 HARNESS_PRECISION := $(or $(PRECISION),$(HARNESS_PRECISION))
-export PROFILE HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_EXPERIMENTS HARNESS_SCRATCH HARNESS_DEVICES HARNESS_THREADS HARNESS_GPU_SHARE HARNESS_COMPILE MLFLOW_TRACKING_URI RAY_ADDRESS
+export HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_EXPERIMENTS HARNESS_SCRATCH HARNESS_DEVICES HARNESS_THREADS HARNESS_GPU_SHARE HARNESS_COMPILE MLFLOW_TRACKING_URI RAY_ADDRESS
 # Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
-ROWS = $(if $(ENCODER)$(METHOD),$(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
-  $(if $(LABEL),--label '$(subst ','\'',$(LABEL))'))
-STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(filter-out 0,$(DIFFERENCES)),--differences) \
+from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
+ROWS = $(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
+  $(if $(and $(LABEL),$(ENCODER)$(METHOD)$(call from_command_line,LABEL)),--label '$(subst ','\'',$(LABEL))')
+STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(DIFFERENCES),--$(if $(filter 0,$(DIFFERENCES)),no-)differences) \
   $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
-SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS) $(STATISTICS)
-OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
+OPTIONS = $(if $(PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') \
+  $(ROWS) $(STATISTICS) $(if $(CELL),--cell '$(CELL)')
+REPORTING = $(OPTIONS) $(if $(FROM),--from '$(FROM)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
 # Read SLURM variables only from the command line, because a name such as TIME means something else in the environment.
-from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
-$(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 job_option = $(if $(call from_command_line,$(1)),--$(2)='$($(1))')
 SLURM_OPTIONS = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
   $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
@@ -24,6 +23,29 @@ HARNESS = exec .venv/bin/harness
 DIGITS_TABLES = 1 1a 1b 2 2a 2b 5 5a 5b 6 7 8 9 14% 15% 16 17 18 19 20 21 22 extras fractions% raft% simclr_steps figure%
 may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(SLURM_OPTIONS))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
 needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
+
+# Stop if one of the variables $(1) is on the command line, but none of the requested targets $(2) would use it.
+GOALS = $(or $(MAKECMDGOALS),help)
+only_for = $(foreach name,$(1),$(if $(call from_command_line,$(name)),$(if $(filter $(2),$(GOALS)),, \
+  $(error $(name) does not apply to `make $(GOALS)`, only to: $(subst %,*,$(2))))))
+TABLE_TARGETS = table% figure% plan% smoke-test-% report% findings paper status doctor
+JOB_TARGETS = table% figure% smoke-test-% accept% doctor
+$(call only_for,CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS,$(TABLE_TARGETS))
+$(call only_for,SEEDS PRECISION,$(TABLE_TARGETS) accept%)
+$(call only_for,PROFILE,$(TABLE_TARGETS) accept)
+$(call only_for,TABLES,tables plan report paper status doctor)
+$(call only_for,FROM,report% findings paper)
+$(call only_for,TWO_COLUMNS,paper)
+$(call only_for,SUBMIT ACCOUNT PARTITION NODES GPUS_PER_NODE JOBS TIME SBATCH,$(JOB_TARGETS))
+$(call only_for,GPUS,$(JOB_TARGETS) plan%)
+$(call only_for,GPU,plan%)
+$(call only_for,PORT,ui)
+$(call only_for,SAMPLE,bench-loader)
+$(call only_for,JSON,bench-loader bench-step)
+$(call only_for,FAULT_SEEDS,soak)
+$(call only_for,CLUSTER_FOLDER CLUSTER_DEBIAN,test-cluster)
+$(call only_for,FRESH,try-fresh)
+$(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
@@ -85,17 +107,17 @@ plan: $(call needs) ## estimate the cost of all tables without running anything 
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
 ##@ Report on finished runs
-report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs
-	@$(HARNESS) report $(@:report-%=%) $(SCALE)
+report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs [FROM=results.json]
+	@$(HARNESS) report $(@:report-%=%) $(REPORTING)
 
 report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
-	@$(HARNESS) report $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM))
+	@$(HARNESS) report $(or $(TABLES),tables) $(REPORTING)
 
 findings: .venv/ready ## compare the papers' findings with ours, from finished runs [FROM=results.json]
-	@$(HARNESS) report findings $(SCALE) $(if $(FROM),--from $(FROM))
+	@$(HARNESS) report findings $(REPORTING)
 
 paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [TWO_COLUMNS=1] [FROM=results.json]
-	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
+	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(REPORTING) $(if $(filter-out 0,$(TWO_COLUMNS)),--columns 2)
 
 ##@ Inspect runs and machines
 status: .venv/ready ## show what is running; TABLES=table5b lists every run
