@@ -12,6 +12,7 @@ from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
 from harness.config.experiment import saved_names
 from harness.core.errors import ConfigError
+from harness.core.paths import display_path
 from harness.core.text import escape_controls, join_words, pluralize, print_line, print_notice
 from harness.planning.site import Site, read_site
 from harness.study.references import resolve_cell, resolve_run_key
@@ -48,14 +49,14 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--states",
         action="store_true",
-        help="delete only the final training states that harness.load_method reads (of all runs, unless NAME is "
+        help="delete only the final training states that harness.load_method reads (of all runs, unless run keys are "
         "given); results and encoders are kept",
     )
     parser.add_argument(
         "--snapshots",
         action="store_true",
-        help="delete only the snapshots from --snapshot-every (of all runs, unless NAME is given); final encoders "
-        "are kept",
+        help="delete only the snapshots from --snapshot-every (of all runs, unless run keys are given); final "
+        "encoders are kept",
     )
     parser.add_argument("--yes", action="store_true", help="delete without asking")
     parser.add_argument(
@@ -102,8 +103,7 @@ def clean(
         return _announce("restored", restored, site)
     named = _find_named(names, usage, profile, site)
     if states or snapshots:
-        keys = named.runs if names else set(site.runs.keys())
-        _delete_files(partial(_list_kept_files, keys, site, states=states, snapshots=snapshots), yes)
+        _remove_kept_files(named, usage, site, yes, states=states, snapshots=snapshots)
         return 0
     _remove(named, usage, profile, site, yes)
     if not names and (kept := _list_kept_files(site.runs.keys(), site, states=True)):
@@ -172,6 +172,34 @@ def _retire_runs(named: _Named, reason: str, usage: Usage, site: Site) -> int:
     return _announce("retired", retire_runs(site.runs, keys, reason), site)
 
 
+def _remove_kept_files(named: _Named, usage: Usage, site: Site, yes: bool, *, states: bool, snapshots: bool) -> None:
+    """Delete the states or snapshots of all runs, or of the runs that are named by key.
+
+    A name only prints commands, because the experiments that share a pretraining run also share these files.
+    """
+    list_files = partial(_list_kept_files, site=site, states=states, snapshots=snapshots)
+
+    def find_users(keys: Collection[str]) -> dict[str, list[str]]:
+        """Return the experiments that use each of these runs, for the runs that have such files."""
+        holders = {entry.path.relative_to(site.runs.path).parts[0] for entry in list_files(keys)}
+        users = usage.find_other_users(holders, ()) if holders else {}
+        return {key: sorted(users.get(key, ())) for key in sorted(holders)}
+
+    spared = find_users(named.runs - named.keys)
+    if spared:
+        print_line("keeping the files of these runs, which other experiments may need; to delete them, run:")
+    command = "harness clean" + (" --states" if states else "") + (" --snapshots" if snapshots else "")
+    for key, users in spared.items():
+        print_line(f"  {command} {key}  # used by {join_words(users) or 'no experiment'}")
+    if spared and not named.keys:
+        return
+
+    keys = named.keys if named.owners or named.keys else set(site.runs.keys())
+    if affected := sorted(set().union(*find_users(keys).values())):
+        print_line(f"affected experiments: {', '.join(affected)}")
+    _delete_files(partial(list_files, keys), yes)
+
+
 def _remove(named: _Named, usage: Usage, profile: str, site: Site, yes: bool) -> None:
     """Delete caches and what the user has named, and list the pretraining runs that are then unused."""
     keys, pretrainings = _spare_shared_runs(named, usage, site)
@@ -179,6 +207,10 @@ def _remove(named: _Named, usage: Usage, profile: str, site: Site, yes: bool) ->
     for name in saved:
         if why := usage.explain_keeping(name):
             print_line(f"keeping the definition of {name}, because {why}")
+    foreign = [file for name in named.experiments for file in usage.list_foreign_reports(name)]
+    if foreign:
+        files = f"{pluralize(len(foreign), 'report file')}, such as {display_path(foreign[0])}"
+        print_line(f"keeping {files}: edited by hand, or made from another results directory than {site.home}")
     if not named.experiments:
         _print_pretrainings(SPARED, pretrainings, site)
     elif unused := [record for record in usage.list_unused_pretrainings(named.experiments) if record.key not in keys]:

@@ -27,6 +27,7 @@ from harness.study.report import UNSAVED_FOLDER, report_folder
 from harness.study.selection import select_request
 from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
 from harness.tracking.records import Record, RunsFolder, read_spec
+from harness.tracking.report_index import list_foreign_files
 from harness.tracking.run_index import index_file, list_keys, list_seeds, read_all_indexes
 
 DETAILS_SUFFIX = ".details.csv"
@@ -89,10 +90,33 @@ class Usage:
         for folder, expansion in self._queued:
             if expansion.name == name:
                 return f"the job in {folder} may still be queued"
+        if any(file.is_relative_to(self._site.experiments / name) for file in self.list_foreign_reports(name)):
+            return "another results directory may use it"
         return "it has been edited by hand" if read_saving_time(name) is None else ""
+
+    def list_foreign_reports(self, name: str) -> list[Path]:
+        """Return the report files with an experiment's name that were not made from this results directory."""
+        foreign: list[Path] = []
+        for reports in self._list_reports(name):
+            source = reports.path / "paper.tex"  # a PDF report counts as a whole
+            if source not in reports.files:
+                foreign += list_foreign_files(self._site.home, reports.files)
+            elif list_foreign_files(self._site.home, [source]):
+                foreign += reports.files
+        return foreign
 
     def list_files(self, name: str) -> Iterator[Garbage]:
         """Yield the reports of an experiment, its definition unless it must stay, and its list of runs."""
+        foreign = self.list_foreign_reports(name)
+        for reports in self._list_reports(name):
+            yield from measure_files(reports.path, [file for file in reports.files if file not in foreign], reports.why)
+        folder = self._site.experiments / name
+        if name in saved_names() and not self.explain_keeping(name):
+            yield from measure_files(folder, list_saved_files(folder), f"the definition of {name}")
+        if (self._profile, name) in self._indexes:
+            yield measure_garbage(index_file(self._site.home, self._profile, name), f"the list of the runs of {name}")
+
+    def _list_reports(self, name: str) -> Iterator[Garbage]:
         folder = self._site.experiments / name
         unsaved = self._site.home / UNSAVED_FOLDER / name
         files = _name_report_files(name)
@@ -102,10 +126,6 @@ class Usage:
             yield from measure_files(report_folder(self._profile), files, f"the reports of {name}")
         else:
             yield from _list_pdf_files(name, self._profile)
-        if name in saved_names() and not self.explain_keeping(name):
-            yield from measure_files(folder, list_saved_files(folder), f"the definition of {name}")
-        if (self._profile, name) in self._indexes:
-            yield measure_garbage(index_file(self._site.home, self._profile, name), f"the list of the runs of {name}")
 
     @cached_property
     def _uses(self) -> dict[Owner, set[str]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 from unittest import mock
 
@@ -156,3 +157,46 @@ def test_the_definition_stays_while_its_job_is_queued(
     slurm.state("16")
     workspace.do("clean mine --yes")
     assert list_experiments(workspace) == []
+
+
+@pytest.mark.parametrize("name", ["table5b", "mine"])
+def test_reports_from_another_results_directory_stay(
+    workspace: Workspace, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check two directories with the same runs, which share tables/built and the folder of the experiments."""
+    monkeypatch.setenv("HARNESS_EXPERIMENTS", str(workspace.root / "sweeps"))
+    first = workspace.home
+    second = shutil.copytree(first, workspace.root / "second")
+    for workspace.home in (first, second):
+        workspace.do("run 5b --cell byol" if name == "table5b" else "run byol --name mine")
+        with mock.patch("harness.reporting.paper.find_missing_program", return_value="pdflatex"):
+            workspace.do(f"report {name} --pdf")
+    reports = [*workspace.root.glob(f"tables/built/**/{name}.*"), *workspace.root.glob("sweeps/mine/**/*.*")]
+    assert reports
+    workspace.home = first
+    assert mentions(workspace.do(f"clean {name} --yes").output, first)
+    assert all(file.exists() for file in reports)
+    workspace.home = second
+    workspace.do(f"clean {name} --yes")
+    assert not list(workspace.root.glob(f"**/laptop/{name}.*"))
+
+
+@pytest.mark.parametrize("name", ["first", "first:byol"])
+def test_only_a_run_key_deletes_snapshots_that_experiments_share(workspace: Workspace, name: str) -> None:
+    workspace.do("run byol --snapshot-every 20 --name first")
+    workspace.do("run byol --grid lr=0.2,0.3 --snapshot-every 20 --name second")
+    workspace.do("run byol --set lr=0.8 --name third")
+    workspace.do("evaluate first@20 --name later")
+    (key,) = read_keys(workspace, "first", "encoder_key")
+    folders = set(workspace.home.glob("runs/*/*/snapshots"))
+
+    printed = workspace.do(f"clean --snapshots {name} --yes").output
+    assert mentions(printed, f"harness clean --snapshots {key}", "first", "later")
+    asked = workspace.do("clean --snapshots").output
+    assert mentions(asked, "first", "second", "later")
+    assert not mentions(asked, "third")
+    assert set(workspace.home.glob("runs/*/*/snapshots")) == folders
+
+    workspace.do(f"clean --snapshots {key} --yes")
+    (deleted,) = folders - set(workspace.home.glob("runs/*/*/snapshots"))
+    assert key in deleted.parts

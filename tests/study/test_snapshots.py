@@ -190,7 +190,7 @@ def test_clean_deletes_snapshots_only_on_request(key: str, runs: RunsFolder, cap
     assert main(["clean", "--yes"]) == 0
     assert mentions(capsys.readouterr().out, "--snapshots")
     assert set(runs.path.rglob("*")) == files
-    assert main(["clean", "--snapshots", "mine", "--yes"]) == 0
+    assert main(["clean", "--snapshots", key, "--yes"]) == 0
     folder = snapshot_file(runs.attempt_folder(key), 1).parent
     assert set(runs.path.rglob("*")) == {file for file in files if not file.is_relative_to(folder)}
 
