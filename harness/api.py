@@ -19,7 +19,7 @@ from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
 from harness.core.text import print_line
-from harness.study.inputs import Importer
+from harness.study.inputs import Importer, warn_of_changed_experiment
 from harness.study.references import (
     address_with_seed,
     load_named_encoder,
@@ -100,6 +100,7 @@ def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profi
 
     """
     reference = address_with_seed(to_plain(encoder, "encoder"), seed, profile)
+    warn_of_changed_experiment(reference)
     return load_named_encoder(reference, profile).eval()
 
 
@@ -117,4 +118,6 @@ def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> M
         profile: the profile that the cell was run with.
 
     """
-    return load_named_method(address_with_seed(to_plain(run, "run"), seed, profile), profile).eval()
+    reference = address_with_seed(to_plain(run, "run"), seed, profile)
+    warn_of_changed_experiment(reference)
+    return load_named_method(reference, profile).eval()

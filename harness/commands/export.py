@@ -12,6 +12,7 @@ from harness.core.text import pluralize, print_line
 from harness.planning.site import read_site
 from harness.specs.base import Spec
 from harness.specs.encoders import ImportedEncoderSpec
+from harness.study.inputs import warn_of_changed_experiment
 from harness.study.references import (
     ENCODER_HELP,
     address_with_seed,
@@ -80,5 +81,6 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
         imported = resolve_encoder(reference, profile)
         key = imported.key
         size = imported.image_size
+    warn_of_changed_experiment(reference)
     warn_if_outdated(key, site.runs)
     return exporting.export_encoder(key, form, out, site.runs, print_line, size, snapshot)

@@ -9,6 +9,7 @@ from harness.commands.arguments import add_profile, positive_int
 from harness.config.encoders import check_name
 from harness.core.text import print_line
 from harness.models.interop.import_options import ImportOptions
+from harness.study.inputs import warn_of_changed_experiment
 from harness.study.references import ENCODER_HELP, import_reference
 
 
@@ -36,5 +37,6 @@ def numbers(text: str) -> tuple[float, ...]:
 def import_encoder(reference: str, name: str, profile: str, **options: Any) -> int:
     """Store an encoder from another project as a finished run."""
     check_name(name)
+    warn_of_changed_experiment(reference)
     import_reference(reference, name, profile, ImportOptions(**options), print_line)
     return 0

@@ -274,6 +274,13 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
                     warn_if_source_changed(name)
 
 
+def warn_of_changed_experiment(reference: str) -> None:
+    """Give the warnings of `warn_of_changed_inputs` if a reference names a saved experiment or one of its cells."""
+    address, _ = split_epoch(reference)
+    if names_run(reference) and (experiment := read_saved(address.partition(":")[0])):
+        warn_of_changed_inputs([experiment], ())
+
+
 def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
     """Return the encoders and datasets that an experiment and its recipes name, each after its key."""
     inputs = []

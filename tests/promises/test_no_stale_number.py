@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 import shutil
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+import harness
 from harness.cli import main
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
@@ -206,10 +208,36 @@ def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixtu
     Path("net.py").write_text(PYTHON_ENCODER)
     command = ["--method", "mine.py", *SHORT, "--set", "model.weights=net.py", "--name", "own"]
     run_here(*command)
-    assert main(["explain", "own:mine"]) == 0
+    assert main(["explain", "own:mine", "--details"]) == 0
     edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
     assert main(["plan", *command]) == 0
     assert main(["report", "5b", "--set", "model.weights=net.py"]) == 0
     said = "".join(capsys.readouterr())
     assert "mine.py" in said
     assert not re.search("[0-9a-f]{64}", said)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_mlflow")
+def test_every_use_of_an_encoder_warns_of_an_edited_method(capsys: pytest.CaptureFixture[str]) -> None:
+    shutil.copy(CHECKOUT / "examples/methods/barlow_twins.py", "mine.py")
+    run_here("--method", "mine.py", *SHORT, "--name", "own")
+
+    def find_warned_uses() -> set[str]:
+        uses: dict[str, Callable[[], object]] = {
+            "export": lambda: main(["export", "own", "--out", "own.safetensors"]),
+            "import": lambda: main(["import", "own:mine", "--as", "copied"]),
+            "load_encoder": lambda: harness.load_encoder("own", seed=0),
+            "load_method": lambda: harness.load_method("own"),
+        }
+        warned = set()
+        for name, use in uses.items():
+            capsys.readouterr()
+            assert use() not in (1, 2)
+            if mentions(capsys.readouterr().err, "mine.py", "own"):
+                warned.add(name)
+        return warned
+
+    assert find_warned_uses() == set()
+    edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
+    assert find_warned_uses() == {"export", "import", "load_encoder", "load_method"}
