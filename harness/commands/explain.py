@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from dataclasses import asdict
+from dataclasses import asdict, replace
+from typing import Any
 
 from harness.commands.arguments import add_json, add_profile
-from harness.commands.output import print_json, print_lines
-from harness.core.text import print_notice
-from harness.planning.site import read_site
-from harness.reporting.explain import explain_cell, format_explanation, format_tree
+from harness.commands.output import print_json, print_lines, print_table, text_table
+from harness.config.expanded_table import ExpandedTable
+from harness.config.summary import summarize_experiments
+from harness.core.paths import display_path
+from harness.core.text import escape_controls, print_notice
+from harness.planning.site import Site, read_site
+from harness.reporting.explain import (
+    explain_cell,
+    format_details,
+    format_results,
+    format_tree,
+    list_remarks,
+    summarize_run,
+)
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results
+from harness.tracking.run_index import name_indexed_runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -23,26 +35,68 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="RUN",
         help="a run key or its prefix, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
     )
+    parser.add_argument("--details", action="store_true", help="print all settings, and the whole record of each run")
     parser.set_defaults(command=explain)
 
 
-def explain(address: str, profile: str, json: bool) -> int:
-    """Print the runs behind a cell's number, with their keys, specs, commits, environments, seeds and costs."""
+def explain(address: str, profile: str, json: bool, details: bool) -> int:
+    """Print the results, settings, commits and costs of a cell's runs, or of one run."""
     site = read_site()
     if ":" in address:
         expansion = resolve_cell(address, profile)
         results = read_results(site.runs, expansion.runs(), warn=print_notice)
         facts = explain_cell(expansion, expansion.cells[0], results)
-        text_lines = format_explanation(facts)
+        if json:
+            return print_json(facts)
+        print_lines(format_results(facts))
+        if details:
+            print_lines(format_details(facts))
+        else:
+            _print_cell_summary(expansion, facts)
     else:
-        record = site.runs.read(resolve_run_key(address, profile, site.runs))
-        assert record is not None, "resolve_run_key has found the record of this run"
-        check = InputCheck(site.runs.read, site.runs.datasets)
-        facts = asdict(check.hide_outdated_scores(record))
-        if check.is_outdated(record):
-            facts["state"] = OUTDATED
-        text_lines = format_tree(facts, 0)
-    if json:
-        return print_json(facts)
-    print_lines(text_lines)
+        facts = _read_run(resolve_run_key(address, profile, site.runs), site)
+        if json:
+            return print_json(facts)
+        print_lines(format_tree(facts if details else _select_main_facts(facts, site), 0))
+    if not details:
+        print_lines(["", "--details shows all settings, and everything that was recorded"])
     return 0
+
+
+def _print_cell_summary(expansion: ExpandedTable, facts: dict[str, Any]) -> None:
+    """Print the main settings of a cell, and a line for each of its runs."""
+    # the summary describes the first seed, which an address such as table5b:byol:1 leaves out
+    replicates = tuple(replace(one, position=place) for place, one in enumerate(expansion.replicates))
+    print_lines(["", *summarize_experiments([replace(expansion, replicates=replicates)], {}), ""])
+    table = text_table(["seed", "run", "key", *summarize_run({})], [])
+    remarks = []
+    for seed in facts["seeds"]:
+        for role, run in seed["runs"].items():
+            table.add_row(str(seed["seed"]), role, run["key"], *map(escape_controls, summarize_run(run).values()))
+            remarks += [f"{role}: {remark}" for remark in list_remarks(run)]
+    print_table(table)
+    print_lines(dict.fromkeys(remarks))
+
+
+def _read_run(key: str, site: Site) -> dict[str, Any]:
+    """Return the record of a run, without scores that are outdated."""
+    record = site.runs.read(key)
+    assert record is not None, "resolve_run_key has found the record of this run"
+    check = InputCheck(site.runs.read, site.runs.datasets)
+    facts = asdict(check.hide_outdated_scores(record))
+    if check.is_outdated(record):
+        facts["state"] = OUTDATED
+    return facts
+
+
+def _select_main_facts(run: dict[str, Any], site: Site) -> dict[str, Any]:
+    """Return what is shown of a run by default, including a cell that it belongs to."""
+    facts = {"key": run["key"], "kind": run["kind"]}
+    if named := name_indexed_runs(site.home).get(run["key"]):
+        facts["cell"], facts["profile"] = named
+    facts |= summarize_run(run)
+    facts["folder"] = display_path(site.runs.run_folder(run["key"]))
+    facts["results"] = run["results"]
+    facts["flags"] = ", ".join(flag for flag, is_set in run["flags"].items() if is_set)
+    facts["remarks"] = "; ".join(list_remarks(run))
+    return {name: value for name, value in facts.items() if value}

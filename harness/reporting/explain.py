@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.core.text import shorten_hashes
+from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
     NO_METRIC,
     count_marks,
@@ -33,10 +34,13 @@ RECORD_FACTS = (
     "inputs",
     "output",
     "environment",
+    "started_unix_s",
+    "ended_unix_s",
     "cost",
     "error",
     "notes",
 )
+TIMESTAMP_SUFFIX = "_unix_s"
 
 
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
@@ -89,13 +93,44 @@ def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any
     return place | {name: value for name, value in facts.items() if value}
 
 
-def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
-    """Yield the result of `explain_cell` as lines of text: the results, the common specs, and each seed's runs."""
+def format_results(explained: dict[str, Any]) -> Iterator[str]:
+    """Yield the name of a cell from `explain_cell`, and a line with the results and marks of each seed."""
     yield f"{explained['cell']} with the {explained['profile']} profile"
     for seed in explained["seeds"]:
         *_, last = seed["runs"].values()
         numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
-        yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(numbers) or seed['state']}"
+        facts = dict.fromkeys([*(numbers or [seed["state"]]), *seed["marks"]])
+        yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(facts)}"
+
+
+def summarize_run(run: dict[str, Any]) -> dict[str, str]:
+    """Return the state, date, duration, device and commit of a run as text, with "-" for what is unknown."""
+    started = run.get("started_unix_s")
+    seconds = run.get("cost", {}).get("wall_s")
+    environment = run.get("environment", {})
+    device = environment.get("device", "-")
+    if environment.get("world", 1) > 1:
+        device = f"{environment['world']} x {device}"
+    commit, plus, changes = run.get("commit", "-").partition("+")
+    return {
+        "state": run.get("state", "-"),
+        "started": "-" if started is None else _format_date(started),
+        "duration": "-" if seconds is None else format_duration(seconds),
+        "device": device,
+        "commit": f"{commit[:7]}{plus}{changes}",
+    }
+
+
+def list_remarks(run: dict[str, Any]) -> Iterator[str]:
+    """Yield the error of a run, and the caveats and leaks that affect its results."""
+    if run.get("error"):
+        yield run["error"].strip().splitlines()[-1]
+    yield from run.get("caveats", ())
+    yield from run.get("leaks", ())
+
+
+def format_details(explained: dict[str, Any]) -> Iterator[str]:
+    """Yield the specs of a cell from `explain_cell`, and the records of each seed's runs."""
     for part in ("encoder", "evaluation"):
         if part in explained:
             yield ""
@@ -117,9 +152,15 @@ def format_tree(value: dict[str, Any], depth: int) -> Iterator[str]:
         if isinstance(item, dict):
             yield f"{indent}{name}"
             yield from format_tree(item, depth + 1)
+        elif name.endswith(TIMESTAMP_SUFFIX):
+            yield f"{indent}{name.removesuffix(TIMESTAMP_SUFFIX)}: {'-' if item is None else _format_date(item)}"
         elif isinstance(item, float):
             yield f"{indent}{name}: {item:g}"
         elif item is None:
             yield f"{indent}{name}: -"
         else:
             yield f"{indent}{name}: {shorten_hashes(item)}"
+
+
+def _format_date(unix_s: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(unix_s))

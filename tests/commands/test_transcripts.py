@@ -35,7 +35,7 @@ from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
 FREE_BYTES = 987_600_000_000
-VARYING = re.compile(r"\b\d+:\d\d\b|987\.6 GB")  # a duration, and the free space
+VARYING = re.compile(r"\b(\d{4}-\d\d-\d\d )?\d+:\d\d\b|987\.6 GB")  # a local time, a duration, and the free space
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from harness.config.expand import expand_table
-from harness.reporting.explain import explain_cell, format_explanation
+from harness.reporting.explain import explain_cell, format_details, format_results
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
 from tests.support.memory_store import MemoryStore, make_record
@@ -49,7 +49,7 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
     unfinished = second["runs"]["encoder"]
     assert unfinished["key"] == expansion.replicates[1].encoder_key
     assert "state" not in unfinished
-    text = "\n".join(format_explanation(facts))
+    text = "\n".join([*format_results(facts), *format_details(facts)])
     title, finished, pending, *_ = text.splitlines()  # the numbers come first
     assert mentions(title, "table5b:byol", "laptop")
     assert mentions(finished, 0, done.evaluation_key, "linear_imagenet.top1", 90)
@@ -68,4 +68,4 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     assert list(seed["runs"]) == ["encoder"]
     assert seed["runs"]["encoder"]["results"] == {"pretrain.top1": 99.0}
     assert "evaluation" not in facts
-    assert "\n".join(format_explanation(facts)).count("pretrain.top1: 99") == 1
+    assert "\n".join(format_details(facts)).count("pretrain.top1: 99") == 1
