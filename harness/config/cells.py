@@ -28,8 +28,6 @@ from harness.specs.method_file import MethodFile
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"
-# in a sweep over initial weights, the cell `untrained.NAME` evaluates the weights NAME before training
-BEFORE_PREFIX = f"{UNTRAINED_CELL}."
 BEST_CELL = "best"  # alias for the cell with the best validation score
 # cell ids appear in file names, in MLflow tags and in addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
@@ -99,8 +97,8 @@ class DeclaredCell:
 
 
 def is_before_training(cell: object) -> bool:
-    """Return whether a cell id denotes an encoder before training, which is excluded from model selection."""
-    return cell == UNTRAINED_CELL or str(cell).startswith(BEFORE_PREFIX)
+    """Return whether a cell id is `untrained`, or another evaluation of it such as `untrained.knn`."""
+    return str(cell).partition(".")[0] == UNTRAINED_CELL
 
 
 def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:

@@ -11,22 +11,20 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from harness.config.cells import BEFORE_PREFIX, UNTRAINED_CELL, DeclaredCell
-from harness.config.experiment import Experiment
+from harness.config.cells import UNTRAINED_CELL
 from harness.config.layers import Layer, list_values
 from harness.config.names import (
     IMPORT_PREFIX,
     experiment_file_names,
     folder_for_kind,
     read_experiment_file,
-    short_name,
     unnamed_encoders_folder,
 )
 from harness.config.yaml_document import document_to_dataclass, read_yaml
@@ -207,31 +205,6 @@ def describe_backbone(settings: Layer, named: Layer) -> tuple[dict[str, Any], di
             problem = f"{named[name].value} does not fit {reference}, whose {name.partition('.')[2]} is {value}"
             raise ConfigError(f"{named[name].where}: {name}: {problem}", f"leave it out, or set it to {value}")
     return defaults, implied | architecture
-
-
-def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
-    """Return whether every cell replaces the table's common encoder by a custom backbone."""
-
-    def has_custom_backbone(cell: DeclaredCell) -> bool:
-        own = (cell.find_value(name) for name in (ENCODER, WEIGHTS) if name not in experiment.set)
-        return any(reference is not None and reference not in ENCODER_NAMES for reference in own)
-
-    return all(has_custom_backbone(cell) for cell in cells)
-
-
-def list_varied_weights(
-    experiment: Experiment, cells: Sequence[DeclaredCell], untrained: DeclaredCell
-) -> list[DeclaredCell]:
-    """Return a copy of the `untrained` cell for each set of initial weights that only some cells use."""
-    before: dict[str, DeclaredCell] = {}
-    for cell in cells:
-        weights = cell.overrides.get(WEIGHTS) or cell.changes.get(WEIGHTS)
-        if weights is not None and weights.value not in (None, experiment.set.get(WEIGHTS)):
-            name = f"{BEFORE_PREFIX}{short_name(weights.value)}"
-            before.setdefault(
-                name, replace(untrained, name=name, row=name, overrides=untrained.overrides | {WEIGHTS: weights})
-            )
-    return list(before.values())
 
 
 def _read_named_import(reference: object) -> ImportedEncoderSpec | None:

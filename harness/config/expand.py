@@ -18,10 +18,10 @@ from harness.config.cells import (
 )
 from harness.config.custom_rows import impose_ablation, repeat_cells
 from harness.config.deviations import compare_with_paper
-from harness.config.encoders import WEIGHTS, list_varied_weights, read_description, varies_backbone
+from harness.config.encoders import read_description
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import NO_EVALUATION, Experiment, find_experiment, read_table
-from harness.config.layers import DATASET, list_values
+from harness.config.layers import list_values
 from harness.config.no_effect import check_effects, refuse_ineffective_grids
 from harness.config.profile import Profile
 from harness.config.resolve import Resolver
@@ -56,8 +56,9 @@ def expand_experiment(
     cells = check_effects([*cells, *repeat_evaluations(experiment, cells)], resolver)[: len(cells)]
     refuse_ineffective_grids(experiment, cells)
     seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
-    if NO_EVALUATION not in experiment.evaluations and (cell is None or is_before_training(cell)):
-        cells += _list_starting_points(experiment, cells, resolver, profile_file.untrained)
+    wants_untrained = profile_file.untrained or experiment.values == "recipe"
+    if wants_untrained and NO_EVALUATION not in experiment.evaluations and (cell is None or is_before_training(cell)):
+        cells += filter(None, [_declare_untrained(experiment, cells, resolver)])
     cells += repeat_evaluations(experiment, cells)
     if cell is not None:
         names = [one.name for one in cells]
@@ -111,16 +112,17 @@ def _join_result_keys(experiment: Experiment, resolver: Resolver, cell: Declared
     return " ".join(keys)
 
 
-def _list_starting_points(
-    experiment: Experiment, cells: Sequence[DeclaredCell], resolver: Resolver, wants_untrained: bool
-) -> list[DeclaredCell]:
-    """Return the cells that evaluate the encoders before training, with pretrained or random weights."""
+def _declare_untrained(
+    experiment: Experiment, cells: Sequence[DeclaredCell], resolver: Resolver
+) -> DeclaredCell | None:
+    """Return the cell that evaluates the untrained encoder; None if the trained cells have no common baseline."""
     trained = [cell for cell in cells if not cell.imported]
-    if not trained or any(cell.untrained for cell in cells):
-        return []
-    model = trained[0]
+    from_scratch = [cell for cell in trained if not resolver.resolve(cell).pretraining_spec.model.weights]
+    if not from_scratch or any(cell.untrained for cell in cells):
+        return None
+    model = from_scratch[0]
     if not experiment.cells:  # the order of the methods must not matter
-        model = min(trained, key=lambda cell: (cell.method is not None, cell.row))
+        model = min(from_scratch, key=lambda cell: (cell.method is not None, cell.row))
     untrained = DeclaredCell(
         name=UNTRAINED_CELL,
         row=UNTRAINED_CELL,
@@ -128,34 +130,28 @@ def _list_starting_points(
         recipe_where=experiment.where("recipe"),
         evaluation_name=experiment.evaluations[0],
         evaluation_where=experiment.where("evaluate"),
+        method=model.method,  # the overrides assume its recipe
         untrained=True,
     )
-    if method := model.method:
-        # Keep the method, because the overrides assume its recipe. Only the user's weights make a `Before` row.
-        recipe = {name: value for name, value in method.recipe.items() if name != WEIGHTS}
-        untrained = replace(untrained, method=replace(method, recipe=recipe))
     untrained = apply_fixed_values(experiment, untrained)
-    before = list_varied_weights(experiment, cells, untrained) if WEIGHTS in experiment.varied else []
-    if varies_backbone(experiment, cells) or _varies_evaluation_dataset(experiment):
-        return before
-    resolved = resolver.resolve(untrained)
-    assert resolved.pretraining is not None
-    if resolved.pretraining.spec.model.weights:
-        weights = resolved.pretraining.folded.settings[WEIGHTS]
-        return [*before, replace(untrained, overrides=untrained.overrides | {WEIGHTS: weights})]
-    if experiment.values == "recipe":
-        return [*before, untrained]
-    if wants_untrained:
-        (replicate,) = _expand_cell(untrained, [0], experiment, resolver)
-        if replicate.evaluation.has_untrained_baseline:
-            return [*before, untrained]
-    return before
+    # the papers' tables of several networks have no row for this cell, only a note that names its network
+    if not (experiment.is_packaged or _share_baseline([*trained, untrained], untrained.evaluation_name, resolver)):
+        return None
+    (replicate,) = _expand_cell(untrained, [0], experiment, resolver)
+    return untrained if experiment.values == "recipe" or replicate.evaluation.has_untrained_baseline else None
 
 
-def _varies_evaluation_dataset(experiment: Experiment) -> bool:
-    """Return whether the evaluation dataset varies with the grid, so that there is no single untrained baseline."""
-    is_fixed = experiment.evaluate_on or EVALUATION_PREFIX + DATASET in experiment.set
-    return DATASET in experiment.varied and not is_fixed
+def _share_baseline(cells: Sequence[DeclaredCell], evaluation: str, resolver: Resolver) -> bool:
+    """Return whether all cells have the same network, and the same dataset wherever they use an evaluation."""
+    networks = set()
+    datasets = set()
+    for cell in cells:
+        resolved = resolver.resolve(cell)
+        spec = resolved.pretraining_spec
+        networks.add((spec.architecture, spec.model.definition, frozenset(spec.model.arguments.items())))
+        if resolved.evaluation and cell.evaluation_name == evaluation:
+            datasets.add(resolved.evaluation.spec.data.dataset)
+    return len(networks) == len(datasets) == 1
 
 
 def _expand_cell(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
-from harness.config.cells import DeclaredCell, is_before_training
+from harness.config.cells import UNTRAINED_CELL, DeclaredCell
 from harness.config.custom_rows import CustomCell
 from harness.config.encoders import read_description
 from harness.config.experiment import Experiment
@@ -201,7 +201,7 @@ class ExpandedTable:
 
     @cached_property
     def row_values(self) -> dict[str, dict[str, SettingLabel]]:
-        """Return the method and the swept values of each cell, except for the baselines before training."""
+        """Return the method and the swept values of each cell, except for the untrained encoder."""
         cells = [self.declared[cell] for cell in self.cell_settings]
         return read_row_values(self.experiment, cells, self.cell_settings, self.paper_names)
 
@@ -446,10 +446,10 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
 
 
 def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield a sentence for each baseline before training whose image size differs from the trained encoders'."""
+    """Yield a sentence for each untrained encoder whose image size differs from the trained encoders'."""
     cells = {one.cell: one for one in expansion.replicates if _evaluated_size(one) is not None}
     for cell, untrained in cells.items():
-        if not (is_before_training(cell) or isinstance(untrained.encoder, UntrainedEncoderSpec)):
+        if not isinstance(untrained.encoder, UntrainedEncoderSpec):
             continue
         size = _evaluated_size(untrained)
         trained = [one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric]
@@ -458,6 +458,15 @@ def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
             name = expansion.row_names.get(cell, cell)
             sizes = join_words(sorted(trained_sizes))
             yield f"Evaluated at {size} px, but the pretrained encoders at {sizes} px: {name}."
+
+
+def describe_untrained_network(expansion: ExpandedTable) -> list[str]:
+    """Return a sentence that names the network of the untrained encoder, if the table has several networks."""
+    networks = {one.cell: one.encoder.architecture for one in expansion.replicates}
+    if UNTRAINED_CELL not in networks or not expansion.experiment.is_packaged or len(set(networks.values())) == 1:
+        return []
+    encoder, width, _ = networks[UNTRAINED_CELL]
+    return [f"The untrained encoder is {encoder} with width {width}."]
 
 
 def _evaluated_size(replicate: CellReplicate) -> Any:

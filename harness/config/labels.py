@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.config.cells import DeclaredCell, is_before_training
+from harness.config.cells import UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.encoders import DEFINITION, ENCODER, WEIGHTS, read_description
 from harness.config.experiment import Experiment
 from harness.config.names import is_file_name, short_name
@@ -179,7 +179,8 @@ def name_cells(
     for cell in cells:
         evaluation = title_evaluation(experiment, cell.evaluation_name, configs) if cell.repeats else ""
         if cell.name not in rows:
-            names[cell.name] = ", ".join(filter(None, (_name_cell_before_training(experiment, cell), evaluation)))
+            title = experiment.display.labels.get(UNTRAINED_CELL, UNTRAINED_TITLE)
+            names[cell.name] = ", ".join(filter(None, (title, evaluation)))
             continue
         row = rows[cell.name]
         values = ""
@@ -190,12 +191,6 @@ def name_cells(
         method = row[METHOD_COLUMN] if has_several_rows or cell.imported or not values else ""
         names[cell.name] = ", ".join(str(part) for part in (method, values, evaluation) if part)
     return names
-
-
-def _name_cell_before_training(experiment: Experiment, cell: DeclaredCell) -> str:
-    weights = cell.find_value(WEIGHTS)
-    title = f"Before: {read_description(str(weights)).title}" if weights else UNTRAINED_TITLE
-    return experiment.display.labels.get(cell.main_cell, title)
 
 
 def describe_values(values: Mapping[str, Any]) -> str:

@@ -83,6 +83,12 @@ class ResolvedCell(NamedTuple):
     def specs(self) -> tuple[EncoderSpec, Any]:
         return self.encoder, self.evaluation and self.evaluation.spec
 
+    @property
+    def pretraining_spec(self) -> PretrainSpec:
+        assert self.pretraining is not None, "the cell is not imported"
+        spec: PretrainSpec = self.pretraining.spec
+        return spec
+
 
 class Resolver:
     """Resolves the cells of one experiment. Most cells share a run with others, which is resolved only once."""
@@ -108,7 +114,7 @@ class Resolver:
         pretraining = self._resolve_pretraining(cell, profile)
         spec = encoder = pretraining.spec
         if cell.untrained:  # initial weights are evaluated with the same protocol as the trained ones
-            encoder = spec.model.weights or _before_training(spec)
+            encoder = _before_training(spec)
         of_encoder = pretraining.folded.stack.literal
         evaluation = self._resolve_evaluation(cell, profile, of_encoder, spec.data.image_size, spec.style)
         return ResolvedCell(encoder, spec.data.image_size, pretraining, evaluation)
@@ -317,6 +323,9 @@ def _check_learning_rate(stack: Stack) -> None:
 
 
 def _before_training(spec: PretrainSpec) -> UntrainedEncoderSpec:
+    """Return the network of a pretraining run with random weights, even if the run starts from other weights."""
+    if weights := spec.model.weights:
+        spec = replace(spec, model=replace(spec.model, weights=None, definition=weights))
     encoder, width, norm = spec.architecture
     mean, std = spec.normalisation
     untrained = UntrainedEncoderSpec(

@@ -17,7 +17,6 @@ from typing import Any, cast
 from ray import tune
 from ray.tune.logger import JsonLoggerCallback, TBXLoggerCallback
 
-from harness.config.cells import is_before_training
 from harness.config.setting_names import EVALUATION_PREFIX
 from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import find_encoder_key
@@ -83,8 +82,7 @@ def list_callbacks(plan: Plan) -> list[tune.Callback]:
     baselines = set()
     for run in plan.missing:
         encoder = plan.specs.get(find_encoder_key(run.spec) or run.key)
-        cell = run.cells[0].partition(":")[2]
-        if isinstance(encoder, UntrainedEncoderSpec) or is_before_training(cell):
+        if isinstance(encoder, UntrainedEncoderSpec):
             baselines.add(run.key)
     return [_RenameBaselineMetrics(baselines), _TensorBoardLogger(), _JsonLogger()]
 
@@ -95,7 +93,7 @@ def _select_metrics(result: Mapping[str, Any]) -> dict[str, float]:
 
 
 class _RenameBaselineMetrics(tune.Callback):
-    """Adds a prefix to the metrics of the encoders before training, so that none of them can be the best trial."""
+    """Adds a prefix to the metrics of untrained encoders, so that none of them can be the best trial."""
 
     def __init__(self, keys: set[str]) -> None:
         self._keys = keys

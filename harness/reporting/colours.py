@@ -13,7 +13,6 @@ METHOD_COLOURS = {
     "Supervised": "#009e73",
     "RAFT": "#a0664b",
     "Untrained encoder": GREY,
-    "Before": GREY,
 }
 EXAMPLE_COLOURS = {
     "Barlow Twins": "#e69f00",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
-from harness.config.cells import is_before_training
 from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout
@@ -224,8 +223,7 @@ def _write_equations(layout: TableLayout, equal_cells: Sequence[Sequence[str]]) 
 
 def _describe_encoders(table: Table) -> Iterator[str]:
     """Yield notes on imported encoders, the runs' caveats, and the untrained encoder's scores."""
-    imported = [cell for cell in table.imported_cells if not is_before_training(cell)]
-    for name in table.layout.name_encoders(imported):
+    for name in table.layout.name_encoders(table.imported_cells):
         yield f"{name} is an imported encoder, not trained by this harness."
     cells_by_caveat = defaultdict[str, list[str]](list)
     for cell, caveats in table.caveats.items():

@@ -307,8 +307,7 @@ def _find_best_number(table: Table) -> CellNumber | None:
         return None
     scores = []
     for number in table.numbers.values():
-        # an imported encoder can win without further training, but a randomly initialised encoder cannot
-        competes = not is_before_training(number.cell) or number.cell in table.imported_cells
+        competes = not is_before_training(number.cell)
         if competes and number.metric == table.layout.validation_metric and number.status == "complete":
             scores.append(number)
     return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours), default=None)

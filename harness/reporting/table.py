@@ -19,6 +19,7 @@ from harness.config.expanded_table import (
     describe_methods,
     describe_size_differences,
     describe_unapplied_settings,
+    describe_untrained_network,
 )
 from harness.config.labels import METHOD_COLUMN, title_dataset
 from harness.config.scale_notices import describe_unequal_lengths
@@ -139,7 +140,7 @@ class Table:
 
     @property
     def has_results(self) -> bool:
-        """Return whether any cell has a result, not counting the baselines evaluated before training."""
+        """Return whether any cell has a result, not counting the untrained encoder."""
         return any(number.values and not is_before_training(number.cell) for number in self.numbers.values())
 
     @property
@@ -503,6 +504,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     layout = table.layout
     notes = [
         *describe_unequal_lengths(expansion),
+        *describe_untrained_network(expansion),
         *describe_size_differences(expansion),
         *layout.notes,
         *_describe_mixed_versions(layout, packages),

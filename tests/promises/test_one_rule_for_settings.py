@@ -181,12 +181,11 @@ def test_precision_replaces_bfloat16_wherever_it_is_set(monkeypatch: pytest.Monk
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", [[], ["vicreg"]])
-def test_the_weights_of_a_file_get_the_same_baseline_as_with_set(method: list[str]) -> None:
+def test_the_weights_of_a_file_give_the_same_runs_as_with_set(method: list[str]) -> None:
     values = {"weights": WEIGHTS}
     in_file = expand(write_recipe(values), method=method, profile="imagenet")
     with_set = expand("byol_r50_300ep", set=values, method=method, profile="imagenet")
     assert list_keys(in_file, with_baseline=True) == list_keys(with_set, with_baseline=True)
-    assert in_file.row_names[UNTRAINED_CELL] == with_set.row_names[UNTRAINED_CELL]
 
 
 @pytest.mark.parametrize(

@@ -25,8 +25,7 @@ from harness.models.resnet import ResNet
 from harness.planning.site import read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.study.study import Study
-from harness.tracking.records import Record, write_spec
+from harness.tracking.records import write_spec
 from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining, build_pretraining_state, load_calibration_views
@@ -42,7 +41,7 @@ from tests.support.gpu import GPU, forbid_host_waits
 from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.runs.task_checks import bitwise_equal
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare
 
 SHORT = ("schedule.epochs=1", "schedule.warmup_epochs=0", "schedule.batch_size=256", "schedule.bn_batch_size=256")
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_mlflow")
@@ -74,18 +73,11 @@ def save_resnet(path: str) -> dict[str, torch.Tensor]:
     return tensors
 
 
-def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(digits: Dataset) -> None:
-    """Check both networks against the file, and that before and after differ only in the encoder."""
+def test_a_continued_training_starts_with_the_weights(digits: Dataset) -> None:
     tensors = save_resnet("start.pth")
-    expansion = expand(*SHORT, "model.weights=start.pth", "model.calibrate_norms=false")
-    after, before = expansion.replicates
-    assert after.pretraining is not None
-    with closing(begin(after.pretraining, digits)) as task:
+    with closing(begin(pretraining("model.weights=start.pth", "model.calibrate_norms=false"), digits)) as task:
         for name in ("online.encoder", "target.network.encoder"):
             assert bitwise_equal(dict(task.state.method.get_submodule(name).state_dict()), tensors)
-    assert bitwise_equal(dict(load_encoder(read_site().runs, before.encoder_key).state_dict()), tensors)
-    assert before.evaluation_config == after.evaluation_config
-    assert mentions(expansion.row_names[before.cell], "start.pth")
 
 
 @pytest.mark.slow
@@ -103,37 +95,6 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset) -> None:
             torch.testing.assert_close(features, given(views.cpu()), rtol=1e-3, atol=1e-3)
     both = expand(*SHORT, "model.calibrate_norms=true", name="both", options=("--grid", "model.weights=null,start.pth"))
     assert both.replicates[0].encoder_key == run_key(pretraining(name="plain"))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("options", "before"),
-    [
-        (("--grid", "model.weights=one.pth,two.pth"), ["one.pth", "two.pth"]),
-        pytest.param(
-            ("--set", "model.weights=one.pth", "--grid", "optimizer.base_lr=0.1,0.2"),
-            ["one.pth"],
-            marks=pytest.mark.soak,
-        ),
-    ],
-)
-def test_given_weights_show_their_test_result_beside_the_best_row(
-    options: tuple[str, ...], before: list[str], write: Callable[..., Record]
-) -> None:
-    """Check that each start has a row, which is never chosen, and that only the others wait for the choice."""
-    save_resnet("one.pth")
-    save_resnet("two.pth")
-    expansion = expand(*SHORT, options=options)
-    worse, best, *given = expansion.cells
-    assert all(mentions(expansion.row_names[cell], file) for cell, file in zip(given, before, strict=True))
-    starts = {run_key(one.pretraining.model.weights) for one in expansion.replicates if one.pretraining}
-    assert {one.encoder_key for one in expansion.replicates if one.cell in given} == starts
-    finish(write, "mine", {best: 60.0, **dict.fromkeys(given, 70.0)})
-    tested = "metric == 'linear_imagenet.top1'"
-    assert list(Study("mine").results().query(tested)["cell"]) == given
-    finish(write, "mine", {worse: 50.0})
-    assert list(Study("mine").results().query(tested)["cell"]) == [best, *given]
-    assert Study("mine").report().tables["mine"].layout.winners["best"] == best
 
 
 @pytest.mark.slow

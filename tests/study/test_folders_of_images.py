@@ -79,15 +79,18 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.soak
-def test_given_weights_are_evaluated_before_and_after(capsys: pytest.CaptureFixture[str]) -> None:
+def test_given_weights_are_compared_with_their_continuation_as_an_encoder(capsys: pytest.CaptureFixture[str]) -> None:
     settings = SMALL | {"model.weights": CHECKPOINT, "optimizer.base_lr": 0.2}
     assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 2
     encoder = "basic-64-1x8-1x8-1x8-1x8"
     assert mentions(capsys.readouterr().err, "resnet18", encoder), "weights do not replace the file's encoder silently"
     settings["model.encoder"] = encoder
-    assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 0
+    assert (
+        main([*make_command("run", "--data photos --evaluate-on garden --debug", settings), "--encoder", CHECKPOINT])
+        == 0
+    )
     scores = harness.results("mine").query("metric == 'transfer.valid.top1'").set_index("cell")
-    assert sorted(scores.index) == ["byol_r18", "untrained"]
+    assert sorted(scores.index) == ["byol_r18", "byol_tiny_checkpoint"]
     assert list(scores["state"]) == ["done", "done"]
     assert scores["encoder_key"].nunique() == 2
     page = (experiments_folder() / "mine" / "report" / "index.html").read_text()

@@ -205,10 +205,10 @@ def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
 
 
 def _describe_varied_probes(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield a legend line if the sweep varies the evaluation, since the encoder before training is not swept."""
+    """Yield a legend line if the sweep varies the evaluation, since the untrained encoder is not swept."""
     varied = [setting for setting in expansion.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
     if varied and any(map(is_before_training, expansion.cells)):
-        yield f"The encoder before training uses only the default {_join_titles(expansion.experiment, varied)}."
+        yield f"The untrained encoder uses only the default {_join_titles(expansion.experiment, varied)}."
 
 
 def _check_rivals_can_compete(expansion: ExpandedTable) -> None:
@@ -291,7 +291,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
 
 
 def _list_cells(expansion: ExpandedTable) -> list[DeclaredCell]:
-    """Return the cells with the first evaluation, row by row, except for the baselines before training."""
+    """Return the cells with the first evaluation, row by row, except for the untrained encoder."""
     cells = [expansion.declared[cell] for cell in expansion.row_values if not expansion.declared[cell].repeats]
     return sorted(cells, key=lambda cell: expansion.rows.index(cell.row))
 

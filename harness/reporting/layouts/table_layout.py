@@ -135,7 +135,7 @@ class TableLayout:
         axes: the settings that vary independently of each other, and their headings. Settings that vary together count
             as one.
         points: the cells that the sweep's figure plots, each with the labels of all axes.
-        baseline_cells: the cells that the swept cells are compared with, and the encoders before training.
+        baseline_cells: the cells that the swept cells are compared with, and the untrained encoder.
         validation_metric: the metric by which winners are chosen; empty if there is none.
         hidden_cells: the cells whose test results are not shown.
         winners: the cell with the best validation score, once known: overall (key `best`) and per row (by row id).
