@@ -21,7 +21,7 @@ from harness.config.names import USUAL_EVALUATIONS, is_file_name, short_name
 from harness.config.profile import replace_bfloat16
 from harness.config.search import NUMBER_PATTERN, SearchRange
 from harness.config.setting_files import read_method_settings
-from harness.config.setting_names import EVALUATION_PREFIX
+from harness.config.setting_names import EVALUATION_PREFIX, VIEWS
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.method_file import MethodFile
@@ -50,6 +50,7 @@ class DeclaredCell:
         method: the custom method that changes the recipe, if there is one.
         changes: the values that the cell declares, at the paper's scale.
         overrides: the values from the experiment's `set`, `grid` and `data`, which the profile does not scale.
+        preset: the preset of augmentations that the cell or a grid chooses for this row, if any.
         row: the id that the cell has without the experiment's grid.
         trial: the 1-based index of the cell's combination; 0 if no grid applies to the cell.
         combination: the swept values that affect this cell.
@@ -72,6 +73,7 @@ class DeclaredCell:
     method: MethodFile | None = None
     changes: Layer = field(default_factory=dict)
     overrides: Layer = field(default_factory=dict)
+    preset: Stated | None = None
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
@@ -161,6 +163,7 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
         evaluation_where=experiment.where(f"{key}.evaluation" if entry.evaluation else "evaluate"),
         method=method,
         changes=changes,
+        preset=changes.get(VIEWS),
         untrained=entry.untrained,
         imported=entry.imported,
         seeds=entry.seeds,
@@ -315,7 +318,7 @@ def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: M
     overrides = {}
     for name, value in combination.items():
         overrides[name] = Stated(value, experiment.where(experiment.find_place(name)))
-    return _apply_overrides(row, overrides)
+    return _apply_overrides(replace(row, preset=overrides.get(VIEWS, row.preset)), overrides)
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
@@ -331,6 +334,8 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
         overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
     for name, value in replace_bfloat16(experiment.set).items():
         overrides[name] = Stated(value, experiment.where(f"set.{name}"))
+    if VIEWS in overrides:
+        cell = replace(cell, preset=None)
     return _apply_overrides(cell, overrides)
 
 

@@ -17,19 +17,18 @@ from harness.config.cells import DeclaredCell
 from harness.config.encoders import read_description
 from harness.config.experiment import DEFAULT_RECIPE, Experiment, find_recipe, is_method_file, is_recipe
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
-from harness.config.layers import Layer, Stated, flatten_mapping, list_values, make_layer, overlay
+from harness.config.layers import Layer, Stated, flatten_mapping, list_values, overlay
 from harness.config.method_names import BUILT_IN_METHODS
-from harness.config.names import is_file_name, is_in_our_files, short_name
+from harness.config.names import is_file_name, short_name
 from harness.config.setting_files import read_layers, read_method_settings
 from harness.config.setting_names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, Scope
-from harness.config.views import read_views
+from harness.config.views import BYOLS_VIEWS, read_views
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls
 from harness.specs.method_file import MethodFile
 
 CUSTOM_PREFIX = "custom."  # prefixes the row name in cell ids, because a custom row may be named `byol` or `simclr`
 _FIXED_BY_EVERY_TABLE = ("data.dataset", "data.split", "schedule.epochs")
-_UNCHANGED_VIEWS = "byol"  # the baseline augmentations of the ablations in Table 17
 
 
 @dataclass(frozen=True)
@@ -158,15 +157,6 @@ def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) ->
     return replace(cell, recipe=find_recipe(row.reference, cell.recipe), recipe_where=where)
 
 
-def impose_ablation(cell: DeclaredCell) -> DeclaredCell:
-    """Let a preset of the paper's tables also remove the augmentations that the user's recipe sets."""
-    views = cell.changes.get(VIEWS)
-    if not (views and is_in_our_files(views.where) and is_file_name(cell.recipe)):
-        return cell
-    ablated = make_layer(dict(_ablate_views(views, {}, views.where)), views.where)
-    return replace(cell, changes=ablated | cell.changes)
-
-
 def list_cells_of(method: str, cells: Iterable[DeclaredCell]) -> list[str]:
     """Return the ids of the cells that train a recipe of a built-in method."""
     if method not in BUILT_IN_METHODS:
@@ -197,7 +187,7 @@ def _ablate_views(ablation: Stated, recipe: Mapping[str, Any], where: str) -> It
     Using the ablation's views file directly would also replace the method's crops, so the row would change more than
     its label says. An ablation of both main views also applies to any additional views.
     """
-    named = recipe.get(VIEWS, _UNCHANGED_VIEWS)
+    named = recipe.get(VIEWS, BYOLS_VIEWS)
     if str(named).endswith(".py"):
         raise ConfigError(f"{where}: its views are a Python transform, from which no augmentation can be removed")
     settings = read_views(named, where) if isinstance(named, str) else {}
@@ -205,7 +195,7 @@ def _ablate_views(ablation: Stated, recipe: Mapping[str, Any], where: str) -> It
     if any(value for name, value in settings.items() if name.endswith(".operations")):
         raise ConfigError(f"{where}: its views use RandAugment, from which no single augmentation can be removed")
     further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{FURTHER_VIEWS}."))
-    before = read_views(_UNCHANGED_VIEWS)
+    before = read_views(BYOLS_VIEWS)
     after = read_views(ablation.value, ablation.where)
     changes_both = any(before.get(first) != after.get(first) for first, _ in OF_BOTH_VIEWS.values())
     for first, second in OF_BOTH_VIEWS.values():

@@ -16,7 +16,7 @@ from harness.config.cells import (
     repeat_evaluations,
     vary_rows,
 )
-from harness.config.custom_rows import impose_ablation, repeat_cells
+from harness.config.custom_rows import repeat_cells
 from harness.config.deviations import compare_with_paper
 from harness.config.encoders import read_description
 from harness.config.expanded_table import CellReplicate, ExpandedTable
@@ -46,14 +46,14 @@ def expand_experiment(
     resolver = Resolver(experiment, rules)
     find_key = partial(_join_result_keys, experiment, resolver)
 
-    rows = list(map(impose_ablation, list_rows(experiment)))
+    rows = list(list_rows(experiment))
     custom = {}
     if experiment.custom_cells:
         for repeated, facts in repeat_cells(experiment, tuple(rows)):
             rows.append(repeated)
             custom[repeated.name] = facts
     cells = vary_rows(experiment, rows, find_key)
-    cells = check_effects([*cells, *repeat_evaluations(experiment, cells)], resolver)[: len(cells)]
+    cells = check_effects(experiment, [*cells, *repeat_evaluations(experiment, cells)], resolver)[: len(cells)]
     refuse_ineffective_grids(experiment, cells)
     seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
     wants_untrained = profile_file.untrained or experiment.values == "recipe"

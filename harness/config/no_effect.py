@@ -25,7 +25,7 @@ _OF_TRAINING = ("objective.", "optimizer.", "schedule.", "model.projector", "mod
 _OF_RESNETS = ("model.width", "model.initial_scale", "model.residual_scale", "model.target_start")
 
 
-def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[DeclaredCell]:
+def check_effects(experiment: Experiment, cells: Sequence[DeclaredCell], resolver: Resolver) -> list[DeclaredCell]:
     """Return the cells with their values described. Raise ConfigError for a value that no cell applies."""
     applied = set()
     errors: dict[tuple[str, str], str] = {}
@@ -42,7 +42,8 @@ def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[Dec
                 reason = _explain(cell, run, parts, resolver)
                 if not reason or not (is_of_cell or _explain_in_own_context(cell, run, parts, resolver)):
                     applied.add(value)
-                if not reason:
+                if not reason:  # a preset may still remove it from one of the two views
+                    unapplied += [stack.prefix + part for part in parts if part in stack.ignored]
                     continue
                 error = errors.setdefault(value, f"{one.where}: {stack.prefix}{name}: {reason}")
                 if one.is_literal or parts[0] in stack.ignored:
@@ -51,7 +52,7 @@ def check_effects(cells: Sequence[DeclaredCell], resolver: Resolver) -> list[Dec
                     raise ConfigError(error)
         checked.append(_describe_values(replace(cell, unapplied=tuple(unapplied)), resolved.pretraining))
     for value, error in errors.items():
-        if value not in applied:
+        if value not in applied and not experiment.row_combinations:  # it may apply only to a search's other trials
             raise ConfigError(error)
     return checked
 
@@ -60,7 +61,8 @@ def _describe_values(cell: DeclaredCell, pretraining: ResolvedRun | None) -> Dec
     if pretraining is None:
         return cell
     stack = pretraining.folded.stack
-    return replace(cell, asked=stack.asked, overruled=tuple(stack.overruled))
+    asked = {name: one for name, one in stack.asked.items() if name not in stack.ignored}
+    return replace(cell, asked=asked, overruled=tuple(stack.overruled))
 
 
 def _list_values(layer: Layer) -> Iterator[tuple[str, Sequence[str], Stated]]:
@@ -78,7 +80,7 @@ def _explain(cell: DeclaredCell, run: ResolvedRun, names: Sequence[str], resolve
     """Return why a value has no effect on a cell, or an empty string if it has one."""
     stack = run.folded.stack
     name = names[0]
-    if name in stack.ignored:
+    if all(one in stack.ignored for one in names):
         return stack.ignored[name]
     if cell.untrained and name.startswith(_OF_TRAINING):
         return _NO_EFFECT

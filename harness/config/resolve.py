@@ -168,7 +168,7 @@ def _identify(cell: DeclaredCell, prefix: str, *others: object) -> str:
     """Return a text that is equal for cells with the same pretraining, or with the same evaluation."""
     values = [*cell.changes.items(), *cell.overrides.items()]
     own = [(name, *one) for name, one in values if name.startswith(EVALUATION_PREFIX) == bool(prefix)]
-    return repr((prefix, own, cell.method, cell.untrained, sorted(cell.left_out), others))
+    return repr((prefix, own, cell.method, cell.preset, cell.untrained, sorted(cell.left_out), others))
 
 
 def _fold(stack: Stack, profile: Profile, imposed: Layer | None = None) -> Folded:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, fields
 from functools import cache, cached_property, partial
@@ -21,7 +22,7 @@ from harness.config.setting_names import (
     Scope,
     suggest_settings,
 )
-from harness.config.views import insert_presets, read_preset
+from harness.config.views import insert_presets, list_ablated, read_preset
 from harness.core.custom_code import is_saved_copy
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
@@ -38,6 +39,7 @@ TRANSFORM = f"{VIEWS}.transform"
 BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # the only evaluations that a method may modify
 # Like the ImageNet evaluations, these use the pretraining dataset. All others measure transfer to a fixed dataset.
 _ON_PRETRAINING_DATA = (CUSTOM_DATA_EVALUATION, "linear_raft")
+_REMOVED = "every compared preset removes this augmentation; leave it out, or add a preset such as byol"
 _OF_A_GROUP = [field.name for field in fields(FurtherViews) if field.name not in list_defaults(FurtherViews)]
 
 
@@ -136,7 +138,11 @@ class StackReader:
         root, *_ = files
         built_in = [layer for file, layer in files.items() if not is_file_name(file)]
         inherited = [*built_in, spell_out(given), spell_out(of_method)]
-        of_cell = [_select(cell.changes, kind), _select(cell.overrides, kind)]
+        changes = _select(cell.changes, kind)
+        overrides = _select(cell.overrides, kind)
+        if VIEWS in overrides:  # it must not discard the single values of the cell
+            changes[VIEWS] = overrides.pop(VIEWS)
+        of_cell = [changes, overrides]
         asking = [inherited[-1], *(layer for file, layer in files.items() if is_file_name(file)), *of_cell]
         stated = [*inherited[:-1], *asking]
         layers = self._insert_presets(stated, cell.left_out)
@@ -147,9 +153,11 @@ class StackReader:
         asked = {name: one for name, one in requested.items() if one is final.get(name)} | of_user
         reasons = {name: explain_lack(name, one.value, values) for name, one in asked.items() if name in requested}
         ignored = {name: reason for name, reason in reasons.items() if reason}
+        ablated = self._keep_ablated(cell, {name: asked[name] for name in reasons if name not in ignored})
+        ignored |= dict.fromkeys(ablated, _REMOVED)
         if ignored:
             unwanted = {(name, layer[name].where) for layer in asking for name in layer.keys() & ignored}
-            layers = self._insert_presets(stated, cell.left_out | unwanted)
+            layers = [*self._insert_presets(stated, cell.left_out | unwanted), ablated]
 
         base = overlay(self._insert_presets(built_in[:1]))
         derived = merge(*self._insert_presets(inherited))
@@ -164,6 +172,20 @@ class StackReader:
             of_cell=overlay(of_cell).keys(),
             ignored=ignored,
         )
+
+    def _keep_ablated(self, cell: DeclaredCell, asked: Layer) -> Layer:
+        """Return the values of a row's preset that the values `asked` would replace, which would falsify its label."""
+        if cell.preset is None or not isinstance(cell.preset.value, str):
+            return {}
+        ablated = list_ablated(cell.preset, self._read_preset)
+        if cell.preset == cell.changes.get(VIEWS):  # a cell may change the preset that it names
+            ablated = {name: ablated[name] for name in ablated.keys() - spell_out(cell.changes)}
+        kept = {}
+        for name, one in asked.items():
+            main_view = re.sub(rf"^{FURTHER_VIEWS}\.[^.]+", f"{VIEWS}.first", name)  # further views follow the first
+            if (own := ablated.get(name) or ablated.get(main_view)) and own.value != one.value:
+                kept[name] = own
+        return kept
 
     def _insert_presets(self, layers: list[Layer], left_out: Collection[tuple[str, str]] = ()) -> list[Layer]:
         """Insert the presets, and skip the values `left_out`, which may name a preset or be inside one."""

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.layers import Layer, Stated, list_values, make_layer, overlay, spell_out
-from harness.config.names import experiment_file_names
+from harness.config.names import experiment_file_names, is_in_our_files
 from harness.config.setting_files import read_layers
 from harness.config.setting_names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS, VIEWS_KEYS, Scope
 from harness.core.errors import ConfigError
@@ -16,6 +16,7 @@ from harness.specs.run_key import is_within, is_within_any, to_json_value
 from harness.specs.transform_file import read_transform
 from harness.specs.views import NO_AUGMENTATION, ViewPair
 
+BYOLS_VIEWS = "byol"  # the baseline of the ablations in Table 17
 ReadPreset = Callable[[str, str], list[Layer]]
 
 
@@ -31,6 +32,17 @@ def read_preset(name: str, where: str) -> list[Layer]:
 def read_views(name: str, where: str = "") -> dict[str, Any]:
     """Return the values of a preset by their full names."""
     return list_values(overlay(read_preset(name, where)))
+
+
+def list_ablated(preset: Stated, read: ReadPreset) -> Layer:
+    """Return the values that make a preset what its name says: the augmentations that it sets to 0.
+
+    In the papers' tables, its other probabilities count too. Values inherited from BYOL's preset do not.
+    """
+    byols = overlay(read(BYOLS_VIEWS, preset.where))
+    own = {name: one for name, one in overlay(read(preset.value, preset.where)).items() if one != byols.get(name)}
+    is_papers = is_in_our_files(preset.where)
+    return {name: one for name, one in own.items() if one.value == 0 or (is_papers and name.endswith("_prob"))}
 
 
 def insert_presets(layers: Sequence[Layer], read: ReadPreset) -> list[Layer]:

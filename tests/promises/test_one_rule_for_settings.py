@@ -112,7 +112,10 @@ def list_keys(table: ExpandedTable | None, with_baseline: bool) -> Any:
 
 
 def check_command(values: dict[str, Any], places: dict[str, str], recipe: str, options: dict[str, Any]) -> None:
-    expected = divide(values, dict.fromkeys(values, "set"), recipe, options)
+    usual_places = dict.fromkeys(values, "set")
+    if places.get("data.views") == "grid":  # the preset then labels the row, so what it removes stays removed
+        usual_places["data.views"] = "grid"
+    expected = divide(values, usual_places, recipe, options)
     table = divide(values, places, recipe, options)
     with_baseline = "grid" not in places.values()  # a grid does not apply to the untrained encoder
     assert list_keys(table, with_baseline) == list_keys(expected, with_baseline)
@@ -204,7 +207,7 @@ def test_table_17_ablates_the_recipe_that_replaces_its_own() -> None:
     (table,) = study.selection.expansions
     blur = {cell: used.get("data.views.first.blur_prob") for cell, used in table.cell_settings.items()}
     assert (blur["byol_remove_flip"], blur["byol_remove_blur"], blur["byol_crop_only"]) == (0.5, 0, 0)
-    assert any(mentions(note, "data.views.first.blur_prob", "mine.yaml") for note in study.plan().notes)
+    assert any(mentions(note, "blur_prob", "remove", "blur") for note in study.plan().notes)
 
 
 def test_a_value_that_some_cells_replace_and_the_others_ignore_is_accepted() -> None:

@@ -545,12 +545,8 @@ def _describe_fixed_settings(expansion: ExpandedTable) -> str:
     fixed = replace_bfloat16(experiment.set)
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
-    used = expansion.cell_settings[_list_cells(expansion)[0].name]
-    values = {}
-    for name, title in title_settings(experiment, unstated).items():
-        value = used.get(name)  # None for a τ of 0, and for what this cell drops
-        values[title] = value_to_label(fixed[name] if value is None else value)
-    return describe_values(values)
+    titles = title_settings(experiment, unstated)
+    return describe_values({title: value_to_label(fixed[name]) for name, title in titles.items()})
 
 
 def _list_adapted_settings(expansion: ExpandedTable) -> list[str]:
