@@ -22,6 +22,7 @@ from harness.config.labels import (
     title_row,
     value_to_label,
 )
+from harness.config.layers import BN_BATCH_SIZE
 from harness.config.setting_names import EVALUATION_PREFIX, shorten_name
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
@@ -412,6 +413,26 @@ def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
                 value = " to ".join(f"{end:g}" for end in sorted({min(value), max(value)}))
             parts.append(f"{changed.setting.replace('_', ' ')} {value}")
     return ", ".join(dict.fromkeys(parts))
+
+
+def describe_partial_batches(expansion: ExpandedTable) -> list[str]:
+    """Return a sentence for each `bn_batch_size` that is below the batch size, unless the rows are labelled with it."""
+    if BN_BATCH_SIZE in expansion.experiment.varied:
+        return []
+    sizes_by_part: dict[int, set[int]] = {}
+    rows_by_part: dict[int, dict[str, None]] = {}
+    trained = {one.cell: one.pretraining for one in expansion.replicates if one.pretraining}
+    for cell, spec in trained.items():
+        is_labelled = expansion.experiment.table and BN_BATCH_SIZE in expansion.declared[cell].changes
+        if spec.bn_batch_size != spec.global_batch_size and not is_labelled:
+            sizes_by_part.setdefault(spec.bn_batch_size, set()).add(spec.global_batch_size)
+            rows_by_part.setdefault(spec.bn_batch_size, {})[label_row(expansion, cell)] = None
+    sentences = []
+    for part, sizes in sizes_by_part.items():
+        sharing = f"Only {part} images (bn_batch_size) share batch statistics and negatives"
+        rows = _abbreviate_names(list(rows_by_part[part]))
+        sentences.append(f"{sharing}, in batches of {join_words(sorted(sizes))}: {rows}.")
+    return sentences
 
 
 def describe_size_differences(expansion: ExpandedTable) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, label_row
 from harness.config.labels import spell_value, title_dataset
+from harness.config.layers import BATCH_SIZE, BN_BATCH_SIZE
 from harness.config.setting_names import EVALUATION_PREFIX, shorten_name
 from harness.core.text import join_words, pluralize
 from harness.specs.pretraining import peak_learning_rate
@@ -18,7 +19,7 @@ _MOST_NAMES = 4  # longer lists of names are abbreviated, and more methods than 
 _MOST_VALUES = 6  # longer lists of values are abbreviated
 _PEAK_LR = "peak_lr"
 # the main hyperparameters; those of the optimizer get their own line
-_SCALE = ("model.encoder", "data.image_size", "schedule.epochs", "schedule.batch_size")
+_SCALE = ("model.encoder", "data.image_size", "schedule.epochs", BATCH_SIZE, BN_BATCH_SIZE)
 _OPTIMIZER = ("optimizer.name", "optimizer.base_lr", _PEAK_LR, "optimizer.weight_decay", "optimizer.trust_coefficient")
 _LOSS = ("objective.tau_base", "objective.temperature")
 _DATASET = "data.dataset"
@@ -89,6 +90,8 @@ def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iter
 
     fixed = [name for name in _list_fixed(trained) if not name.startswith(EVALUATION_PREFIX)]
     hidden = {_DATASET, *_list_swept(trained)}
+    if BN_BATCH_SIZE not in fixed and all(cell.values[BN_BATCH_SIZE] == cell.values[BATCH_SIZE] for cell in trained):
+        hidden.add(BN_BATCH_SIZE)
     settings = [name for name in dict.fromkeys((*_SCALE, *_OPTIMIZER, *_LOSS, *fixed)) if name not in hidden]
     texts = {method: _assign(own, settings, words) for method, own in methods.items()}
     shared, *others = texts.values()

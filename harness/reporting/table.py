@@ -17,6 +17,7 @@ from harness.config.expanded_table import (
     ReplacedSetting,
     describe_conversions,
     describe_methods,
+    describe_partial_batches,
     describe_size_differences,
     describe_unapplied_settings,
     describe_untrained_network,
@@ -504,6 +505,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     layout = table.layout
     notes = [
         *describe_unequal_lengths(expansion),
+        *describe_partial_batches(expansion),
         *describe_untrained_network(expansion),
         *describe_size_differences(expansion),
         *layout.notes,
