@@ -14,6 +14,7 @@ from typing import Any, Literal
 import yaml
 
 from harness.config.display import Display
+from harness.config.layers import DATASET, Stated, make_layer, spell_out
 from harness.config.method_names import BUILT_IN_METHODS, list_methods, resolve_short_names
 from harness.config.names import (
     EXPERIMENT_FILE,
@@ -28,7 +29,7 @@ from harness.config.names import (
     short_name,
 )
 from harness.config.search import SearchConfig, list_trials
-from harness.config.setting_names import NameResolver, Scope
+from harness.config.setting_names import EVALUATION_PREFIX, NameResolver, Scope
 from harness.config.site_settings import experiments_folder
 from harness.config.yaml_document import YamlDocument, find_nearest_key
 from harness.core.errors import ConfigError
@@ -48,6 +49,8 @@ CUSTOM_DATA_EVALUATION = "logistic_probe"
 DEFAULT_EVALUATION = "linear_imagenet"
 DEFAULT_RECIPE = USUAL_RECIPES["byol"]
 DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
+# written to the file of an experiment in which options have replaced values of its cells, which is otherwise refused
+OVERRIDES_CELLS = "overrides_cells"
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
 # these keys affect neither run keys nor the experiment's name
 DISPLAY_KEYS = ("baseline", "differences", "plus_minus", "matrix", "wide", "snapshot_every")
@@ -278,6 +281,8 @@ class Experiment:
         for section in ("set", "grid", "paired"):
             if setting in getattr(self, section):
                 return f"{section}.{setting}"
+        if self.search and setting in self.search.over:
+            return f"search.over.{setting}"
         return "row_combinations"
 
     def error(self, key: str, problem: str) -> ConfigError:
@@ -349,7 +354,36 @@ class Experiment:
         data |= _list_changed(replace(self, cells=base.cells).list_keys(), base.list_keys())
         if further_cells := self.cells[len(base.cells) :]:
             data["cells"] = [_list_changed(vars(cell), vars(CellEntry(id=""))) for cell in further_cells]
+        if any(_find_overridden(self, cell) for cell in further_cells):
+            data[OVERRIDES_CELLS] = True
         return dict(json.loads(json.dumps(data, default=asdict)))
+
+
+def _find_overridden(experiment: Experiment, cell: CellEntry) -> tuple[str, str] | None:
+    """Return a setting of a cell that the experiment gives another value in all cells, and the key of that value."""
+    of_all = {name: Stated(None, experiment.find_place(name)) for name in experiment.varied}
+    of_all |= {name: Stated(value, f"set.{name}") for name, value in experiment.set.items()}
+    for key, name in (("data", DATASET), ("evaluate_on", EVALUATION_PREFIX + DATASET)):
+        if dataset := getattr(experiment, key):
+            of_all[name] = Stated(dataset, key)
+    of_evaluation = {EVALUATION_PREFIX + name: value for name, value in cell.evaluate.items()}
+    own = spell_out(make_layer(cell.set | cell.grid | of_evaluation, ""))
+    for name, one in spell_out(of_all).items():
+        if name in own and (one.value is None or one.value != own[name].value):
+            return name, one.where
+    return None
+
+
+def _refuse_overridden_cells(experiment: Experiment, first: int) -> None:
+    """Raise ConfigError if a value of a cell, from the index `first` on, would never be used."""
+    for number, cell in enumerate(experiment.cells[first:], first):
+        if overridden := _find_overridden(experiment, cell):
+            name, key = overridden
+            problem = (
+                f"{name} of the cell '{cell.id}' is replaced by `{key.partition('.')[0]}` at {experiment.where(key)}"
+            )
+            remedy = "remove one of them; a value that cells may change belongs in the recipe"
+            raise ConfigError(f"{experiment.where(f'cells[{number}]')}: {problem}", remedy)
 
 
 def _parse_keys(data: Mapping[str, Any]) -> dict[str, Any]:
@@ -515,6 +549,7 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     document = read_experiment_file("tables", str(path))
     data = dict(document.data)
     parent = data.pop("extends", None)
+    overrides_cells = data.pop(OVERRIDES_CELLS, False)
     if parent is None:
         base = Experiment()
     elif not is_file_name(parent):
@@ -538,6 +573,8 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     experiment = experiment.with_origin(words=base.origin.words | resolver.words)
     check_experiment(experiment)
     check_experiment_name(experiment)
+    if overrides_cells is not True:
+        _refuse_overridden_cells(experiment, len(base.cells))
     if is_saved:
         return experiment
     return experiment.with_origin(files=(*base.origin.files, str(document.path)))
