@@ -188,6 +188,11 @@ class Experiment:
         return bool(self.recipe or self.cells or self.methods or self.encoders)
 
     @property
+    def only_evaluates(self) -> bool:
+        """Return whether all rows come from `encoders`."""
+        return bool(self.encoders) and not (self.cells or self.trained_methods)
+
+    @property
     def evaluations(self) -> tuple[str, ...]:
         return (self.evaluate,) if isinstance(self.evaluate, str) else self.evaluate
 
@@ -221,8 +226,8 @@ class Experiment:
     @property
     def has_protocol(self) -> bool:
         """Return whether the rows reproduce published results, so that every deviation must be marked."""
-        only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
-        return bool(self.cells or self.display.published or only_evaluates) and not self.varied
+        is_unchanged = not (self.trained_methods or self.set or self.data or self.evaluate_on)
+        return bool(self.cells or self.display.published or is_unchanged) and not self.varied
 
     def as_sweep(self) -> Experiment:
         """Convert a search to a sweep over its trials. Return any other experiment unchanged."""
@@ -537,7 +542,7 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
             recipes[find_recipe(entry.method or recipe, recipe)] = one.where("recipe" if one.recipe else "methods")
             overrides += [*entry.set.items(), *entry.grid.items()]
         named = [*one.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
-        if (one.data or one.evaluate_on) and "evaluate" not in one.origin.places:
+        if (one.data or one.evaluate_on or one.only_evaluates) and "evaluate" not in one.origin.places:
             named.append(CUSTOM_DATA_EVALUATION)
         evaluations |= {name: one.where("evaluate") for name in named if name != NO_EVALUATION}
         overrides += [*one.set.items(), *one.grid.items(), *one.paired.items()]

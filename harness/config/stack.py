@@ -112,18 +112,26 @@ class StackReader:
         files = self._read("evaluations", cell.evaluation_name, cell.evaluation_where)
         root, *_ = files
         usual = list_values(files[root])
+        inheritable = self.list_inheritable(cell.evaluation_name, cell.evaluation_where)
+        inherited = {name: of_encoder[name] for name in inheritable if name in of_encoder}
+        probe: Layer = {}
+        if cell.method and not cell.untrained and cell.evaluation_name in BYOLS_PROBES:
+            probe = make_layer(cell.method.probe, cell.method.where)
+        explain = partial(_explain_evaluation_lack, cell.evaluation_name, usual["kind"])
+        return self._stack(cell, usual["kind"], files, inherited, probe, explain)
+
+    def list_inheritable(self, evaluation: str, where: str) -> list[str]:
+        """Return which of the dataset and the image size an evaluation takes from the pretraining."""
+        files = self._read("evaluations", evaluation, where)
+        root, *_ = files
+        usual = list_values(files[root])
         inheritable = []
         if root in _ON_PRETRAINING_DATA or usual.get(DATASET) == "imagenet":
             inheritable.append(DATASET)
         if isinstance(usual.get(IMAGE_SIZE), int):
             inheritable.append(IMAGE_SIZE)
         later = overlay(files[file] for file in files if file != root)
-        inherited = {name: of_encoder[name] for name in inheritable if name in of_encoder and name not in later}
-        probe: Layer = {}
-        if cell.method and not cell.untrained and cell.evaluation_name in BYOLS_PROBES:
-            probe = make_layer(cell.method.probe, cell.method.where)
-        explain = partial(_explain_evaluation_lack, cell.evaluation_name, usual["kind"])
-        return self._stack(cell, usual["kind"], files, inherited, probe, explain)
+        return [name for name in inheritable if name not in later]
 
     def _stack(
         self,

@@ -58,6 +58,7 @@ from harness.reporting.requested import keep_finished_seeds, list_requested_cell
 from harness.specs.datasets import dataset_facts
 from harness.study.inputs import Importer, warn_of_changed_inputs
 from harness.study.sharing import Source
+from harness.study.source_runs import use_training_data
 from harness.tracking.results import Results
 
 USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
@@ -187,6 +188,8 @@ def select_experiments(
             experiment = modify_experiment(command.select(keys).sign(base), its_changes)
             experiment = choose_name(experiment, [earlier for _, earlier in made])
             experiment = importer.import_from_recipes(experiment)
+            if "encoders" in keys or base.origin.files:
+                experiment = use_training_data(experiment, importer.profile)
             if experiment.has_runs:
                 expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
             made.append((base, experiment))

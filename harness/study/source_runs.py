@@ -8,17 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from harness.config.encoders import EncoderDescription, read_description, write_description
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.config.names import experiment_file_names
+from harness.config.experiment import Experiment, read_saved
+from harness.config.layers import DATASET
+from harness.config.names import experiment_file_names, short_name
+from harness.config.options import choose_probe
+from harness.config.setting_names import EVALUATION_PREFIX
+from harness.config.stack import StackReader
 from harness.core.errors import ConfigError
 from harness.core.files import shared_path_exists
 from harness.core.text import join_words, print_notice
 from harness.models.interop.import_options import NO_OPTIONS
 from harness.planning.plan import NeededRun
 from harness.planning.site import Site, check_home_writable, read_site
+from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.references import (
@@ -38,6 +45,8 @@ from harness.tracking.records import FINISHED_STATES, RecordError, RunsFolder, r
 from harness.tracking.results import Results
 from harness.tracking.run_index import list_seeds, name_indexed_runs, read_index
 from harness.tracking.snapshots import list_snapshots, suggest_training_again
+
+_EVALUATION_DATASET = EVALUATION_PREFIX + DATASET
 
 
 def refer_to_run(reference: str, profile: str, *, every_seed: bool) -> str:
@@ -76,6 +85,46 @@ def refer_to_run(reference: str, profile: str, *, every_seed: bool) -> str:
     if named_epoch:
         source["epoch"] = str(named_epoch)
     return write_description(None, EncoderDescription(first, spec.data.image_size, source, runs=usable)).stem
+
+
+def use_training_data(experiment: Experiment, profile: str) -> Experiment:
+    """Give an experiment that only evaluates encoders the data of our runs among them, unless it names a dataset."""
+    is_named = experiment.data or experiment.evaluate_on or _EVALUATION_DATASET in (*experiment.set, *experiment.varied)
+    if is_named or not experiment.only_evaluates:
+        return experiment
+    where = experiment.where("evaluate")
+    reader = StackReader(experiment)
+    fixed = [name for name in experiment.evaluations if DATASET not in reader.list_inheritable(name, where)]
+    referring = [described for described in map(read_description, experiment.encoders) if described.runs]
+    if len(fixed) == len(experiment.evaluations) or not referring:
+        return experiment
+
+    datasets = {described.title: _find_labelled_data(described) for described in referring}
+    dataset, *others = dict.fromkeys(datasets.values())
+    if others:
+        listed = join_words([f"{title} ({name})" for title, name in datasets.items()])
+        raise ConfigError(f"{listed} were trained on different data", "name one dataset with --evaluate-on")
+    usual = expand_experiment(Experiment(encoders=experiment.encoders[:1]), profile).replicates[0]
+    if dataset == usual.evaluation.data.dataset:
+        return experiment
+    if fixed:
+        problem = f"{short_name(fixed[0])} has its own dataset, but the other evaluations would use {dataset}"
+        raise ConfigError(f"{where}: {problem}", "run it in a separate command, or name one dataset with --evaluate-on")
+    return choose_probe(replace(experiment, data=dataset))
+
+
+def _find_labelled_data(described: EncoderDescription) -> str:
+    """Return the dataset of a reference's runs or, if it has no labels, the dataset that their experiment evaluates."""
+    key, *_ = described.runs.values()
+    dataset = read_spec(read_site().runs, key, PretrainSpec).data.dataset
+    if dataset_facts(dataset, read_site().data).record != "unlabelled":
+        return dataset
+    address, _ = split_epoch(described.source.get("word", ""))
+    saved = read_saved(address.partition(":")[0])
+    if saved and saved.evaluate_on:
+        return saved.evaluate_on
+    problem = f"{described.title} was trained on {dataset}, which has no labels to evaluate on"
+    raise ConfigError(problem, "name labelled images with --evaluate-on")
 
 
 def expand_snapshots(reference: str, profile: str) -> list[str]:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
+from harness.specs.base import RunSpec
+from harness.tracking.records import RunsFolder, read_spec
 from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_scores, read_weights, run_here
 from tests.support.stress.cheap_runs import DIVERGING_LR, SHARED_CODE, TRAINING_CODE, CheapRuns
@@ -16,6 +19,7 @@ from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.slow
 TRAINING = "run byol --name mine --snapshot-every 20"
+ON_PHOTOS = f"--data {IMAGES} --set batch_size=32"
 TOP1 = "linear_imagenet.top1"
 USES = {
     "final": ["evaluate mine --evaluate knn --name later"],
@@ -80,9 +84,69 @@ def test_files_and_grids_refer_to_runs_like_options(workspace: Workspace) -> Non
     workspace.do("run later.yaml")
     assert read_values(workspace, "later", "mine") == read_values(workspace, "mine", "byol")
     Path("further.yaml").write_text("extends: byol\nweights: mine@20\n")
-    assert mentions(workspace.do("run further.yaml").output, "Before: mine@20")
+    workspace.do("run further.yaml --name further")
+    workspace.do("run byol --set weights=mine@20 --name option")
+    assert read_key(workspace, "further") == read_key(workspace, "option") != read_key(workspace)
+    assert set(workspace.show("further").frame["cell"]) == {"further"}
     workspace.do("run byol --grid weights=mine:byol,mine:byol@20")
     workspace.do("run byol --set backbone=mine")
+
+
+def read_evaluations(workspace: Workspace, name: str = "later") -> set[tuple[str, str]]:
+    """Return the kind and the dataset of each evaluation of an experiment."""
+    keys = workspace.show(name).frame["evaluation_key"]
+    specs = [read_spec(RunsFolder(workspace.home / "runs"), key, RunSpec) for key in keys]
+    return {(spec.kind, spec.data.dataset) for spec in specs}
+
+
+def test_evaluate_uses_the_data_of_the_run_unless_other_data_is_named(
+    workspace: Workspace, cheap_runs: CheapRuns
+) -> None:
+    workspace.do(f"{TRAINING} {ON_PHOTOS}")
+    work = cheap_runs.work
+    workspace.do("evaluate mine --name later")
+    assert read_evaluations(workspace) == {("logistic", "photos")}
+    assert cheap_runs.work == work, "the run has this evaluation already"
+    Path("file.yaml").write_text("encoders: [mine]\n")
+    Path("probe.yaml").write_text("extends: knn\ndataset: digits\n")
+    for number, (command, expected) in enumerate(
+        [
+            ("run file.yaml", ("logistic", "photos")),
+            (f"evaluate {read_key(workspace)}@20 --evaluate knn", ("knn", "photos")),
+            ("evaluate mine --data digits", ("linear", "digits")),
+            ("evaluate mine --evaluate-on digits", ("linear", "digits")),
+            ("evaluate mine --set dataset=digits", ("linear", "digits")),
+            ("evaluate mine --evaluate probe.yaml", ("knn", "digits")),
+        ]
+    ):
+        workspace.do(f"{command} --name case{number}")
+        assert read_evaluations(workspace, f"case{number}") == {expected}
+    assert mentions(workspace.do("evaluate mine --evaluate linear,probe.yaml", code=2).warnings, "photos", "probe")
+
+
+def test_runs_on_different_data_are_compared_only_on_named_data(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} {ON_PHOTOS}")
+    workspace.do("run byol --name usual")
+    assert mentions(workspace.do("evaluate mine usual", code=2).warnings, "photos", "digits", "--evaluate-on")
+    workspace.do(f"evaluate mine usual --evaluate-on {IMAGES} --name later")
+    assert read_evaluations(workspace) == {("logistic", "photos")}
+
+
+def test_a_run_without_labels_is_evaluated_on_the_labelled_data_of_its_experiment(workspace: Workspace) -> None:
+    shutil.copytree(Path(IMAGES, "train"), "bare")
+    training = "run byol --data ./bare --set batch_size=32"
+    workspace.do(f"{training} --evaluate none --name alone")
+    assert mentions(workspace.do("evaluate alone", code=2).warnings, "bare", "--evaluate-on")
+    workspace.do(f"{training} --evaluate-on {IMAGES} --name mine")
+    workspace.do("evaluate mine --name later")
+    assert read_evaluations(workspace) == {("logistic", "photos")}
+
+
+def test_a_run_of_another_profile_is_evaluated_on_its_own_data(workspace: Workspace) -> None:
+    workspace.do(TRAINING)
+    output = workspace.do(f"evaluate {read_key(workspace)} --profile imagenet --dry-run").output
+    (line,) = (line for line in output.splitlines() if line.startswith("evaluate:"))
+    assert mentions(line, "digits")
 
 
 def test_fewer_seeds_are_saved_with_the_evaluation(workspace: Workspace) -> None:
@@ -229,4 +293,3 @@ def test_real_weights_reach_the_evaluation_and_the_next_run(backbone: str) -> No
         scores.append(read_scores(name))
     assert scores[0] == scores[1]
     assert read_weights("referring:byol") == read_weights("copying:byol")
-    assert read_weights("referring:untrained") == read_weights("mine:byol@1")

@@ -1,0 +1,231 @@
+"""What a table and its summary say about the runs agrees with their specs."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_experiment
+from harness.config.expanded_table import ExpandedTable
+from harness.core.errors import ConfigError
+from harness.specs.pretraining import PretrainSpec
+from harness.study.study import Study
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.messages import mentions, raises_naming
+from tests.support.stress.workspace import Workspace
+
+pytestmark = pytest.mark.usefixtures("project", "without_mlflow")
+WEIGHTS = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
+JITTER = {"color_jitter_prob": 0.5}
+PRESETS = ["byol", "remove_color", "crop_only"]
+
+
+def write(name: str, **content: Any) -> str:
+    Path(name).write_text(json.dumps(content))
+    return name
+
+
+def expand(*targets: str, **options: Any) -> ExpandedTable:
+    (table,) = Study(targets, seeds=1, **options).selection.expansions
+    return table
+
+
+def read_specs(table: ExpandedTable) -> dict[str, PretrainSpec]:
+    return {one.cell: one.pretraining for one in table.replicates if one.pretraining}
+
+
+def read_views(table: ExpandedTable, setting: str) -> dict[str, list[float]]:
+    """Return the value of an augmentation setting in each kind of view of each cell."""
+    values = {}
+    for cell, spec in read_specs(table).items():
+        views = spec.data.views
+        values[cell] = [getattr(view, setting) for view in (views.first, views.second, *views.further.values())]
+    return values
+
+
+def summarize(*targets: str, **options: Any) -> list[str]:
+    study = Study(targets, seeds=1, **options)
+    estimate = study.plan()
+    return [*study.summarize(estimate), *estimate.notes]
+
+
+# Presets of augmentations
+
+
+@pytest.mark.parametrize("place", ["set", "recipe"])
+@pytest.mark.parametrize("route", ["grid", "paired", "cells"])
+def test_an_augmentation_that_a_compared_preset_removes_stays_removed(place: str, route: str) -> None:
+    recipe = write("recipe.yaml", extends="byol", **(JITTER if place == "recipe" else {}))
+    rows: Any = {"augmentations": PRESETS}
+    if route == "cells":
+        rows = [{"id": "{augmentations}", "grid": rows}]
+    file = write("mine.yaml", recipe=recipe, **{route: rows})
+    options = {"set": JITTER} if place == "set" else {}
+    assert list(read_views(expand(file, **options), "color_jitter_prob").values()) == [[0.5, 0.5], [0, 0], [0, 0]]
+    assert any(
+        mentions(line.replace("crop only", "crop_only"), *JITTER, "crop_only") for line in summarize(file, **options)
+    )
+
+
+@pytest.mark.slow
+def test_table_17_keeps_its_ablations_in_every_row() -> None:
+    values = JITTER | {"further.local.color_jitter_prob": 0.5, "first.blur_prob": 0.3, "solarize_prob": 0.4}
+    table = expand("17", method="dino", set=values)
+    jitter = read_views(table, "color_jitter_prob")
+    for row, views in (("byol", 2), ("simclr", 2), ("custom.dino", 3)):
+        assert jitter[f"{row}_baseline"] == jitter[f"{row}_remove_grayscale"] == [0.5] * views
+        assert jitter[f"{row}_remove_color"] == jitter[f"{row}_crop_only"] == [0] * views
+    solarize = read_views(table, "solarize_prob")
+    assert (solarize["byol_remove_solarize_in_t_prime"], solarize["byol_crop_only"]) == ([0.4, 0], [0, 0])
+    symmetric = read_specs(table)["byol_symmetric_blur_and_solarize"].data.views
+    assert symmetric.first == symmetric.second
+
+
+def test_the_summary_says_if_a_preset_removes_an_augmentation_from_one_view() -> None:
+    options = {"set": {"blur_prob": 0.3}, "grid": {"augmentations": ["byol", "remove_blur_in_t_prime"]}}
+    assert list(read_views(expand("byol", **options), "blur_prob").values()) == [[0.3, 0.3], [0.3, 0]]
+    assert any(mentions(line, "second.blur_prob") for line in summarize("byol", **options))
+
+
+def test_only_crops_means_no_randaugment() -> None:
+    table = expand("byol", set={"operations": 2}, grid={"augmentations": ["byol", "crop_only"]})
+    assert list(read_views(table, "operations").values()) == [[2, 2], [0, 0]]
+
+
+def test_a_value_changes_a_preset_that_is_not_compared() -> None:
+    assert read_views(expand("byol", set=JITTER | {"augmentations": "crop_only"}), *JITTER) == {"byol": [0.5, 0.5]}
+    file = write("mine.yaml", cells=[{"id": "own", "set": JITTER | {"augmentations": "crop_only"}}])
+    assert read_views(expand(file), *JITTER) == {"own": [0.5, 0.5]}
+
+
+def test_a_preset_for_all_cells_keeps_the_values_of_each_cell() -> None:
+    file = write("mine.yaml", cells=[{"id": "usual"}, {"id": "no_blur", "set": {"blur_prob": 0}}])
+    blur = read_views(expand(file, set={"augmentations": "simclr"}), "blur_prob")
+    assert blur == {"usual": [0.5, 0.5], "no_blur": [0, 0]}
+
+
+def test_a_value_that_every_preset_removes_is_refused_but_not_for_the_winner_of_a_search() -> None:
+    with raises_naming(ConfigError, "--set", *JITTER, "preset"):
+        expand("byol", set=JITTER, grid={"augmentations": PRESETS[1:]})
+    trials = expand("byol", set=JITTER, grid={"augmentations": PRESETS})
+    best = replace(trials.experiment, grid={}, row_combinations={"byol": ({"data.views": "crop_only"},)})
+    assert read_specs(expand_experiment(best, "laptop"))["byol"] == read_specs(trials)["byol-viewscrop_only"]
+
+
+def test_a_caption_has_the_value_of_the_rows_that_apply_it() -> None:
+    study = Study("byol", set={"first.color_jitter_prob": 0.5}, grid={"augmentations": ["crop_only", "byol"]})
+    (layout,) = study.selection.layouts.values()
+    assert "0.5" in layout.caption
+
+
+# The untrained encoder
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        {"grid": {"backbone": ["resnet18", "resnet34"]}},
+        {"grid": {"width": [1, 2]}},
+        {"grid": {"width": [2]}},
+        {"grid": {"model.norm": ["batch", "group"]}},
+        {"grid": {"evaluate.dataset": ["cifar10", "cifar100"]}},
+        {"paired": {"width": [2, 3], "lr": [0.1, 0.2]}},
+        {"search": {"over": {"width": [2, 3]}}},
+        {"cells": [{"id": "usual"}, {"id": "wide", "set": {"width": 2}}]},
+        {"methods": ["byol", "wide.yaml"]},
+        {"methods": ["byol", "wide.py"]},
+        pytest.param({"set": {"weights": WEIGHTS}}, marks=pytest.mark.slow),
+    ],
+    ids=lambda rows: str(rows)[:50],
+)
+def test_there_is_no_untrained_row_unless_all_rows_start_from_its_network(rows: dict[str, Any]) -> None:
+    write("wide.yaml", extends="byol", width=2)
+    method = (CHECKOUT / "examples/methods/vicreg.py").read_text()
+    Path("wide.py").write_text(method.replace("recipe={", 'recipe={"model.width": 2,'))
+    table = expand(write("mine.yaml", recipe="byol", **rows))
+    assert all(one.pretraining for one in table.replicates)
+
+
+def test_the_untrained_row_stays_if_the_profile_gives_all_rows_one_network() -> None:
+    cells = [{"id": "{encoder}", "grid": {"encoder": ["resnet50", "resnet101"]}}]
+    table = expand(write("mine.yaml", cells=cells))
+    assert UNTRAINED_CELL in table.cells
+    assert len({one.encoder.architecture for one in table.replicates}) == 1
+
+
+@pytest.mark.slow
+def test_a_cell_that_is_called_untrained_does_not_get_the_given_weights() -> None:
+    file = write("mine.yaml", cells=[{"id": "trained"}, {"id": "random", "untrained": True}])
+    trained, random = expand(file, set={"weights": WEIGHTS}).replicates
+    assert (random.encoder.kind, random.encoder.architecture) == ("random", trained.encoder.architecture)
+    assert not random.encoder.describe_backbone().continues
+
+
+@pytest.mark.slow
+def test_a_papers_table_with_several_networks_names_the_untrained_one() -> None:
+    notes = Study("1b").report().tables["1b"].layout.notes
+    assert any(mentions(note, "untrained", "resnet_tiny") for note in notes)
+
+
+# The batch size of the batch norm
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("profile", "differs"), [("imagenet-node", True), ("imagenet", False)])
+def test_the_summary_and_the_notes_say_if_batch_norm_uses_a_part_of_the_batch(profile: str, differs: bool) -> None:
+    options = {"grid": {"batch_size": [1024, 4096]}, "profile": profile, "name": "mine"}
+    assert any("bn_batch_size=512" in line for line in summarize("simclr", **options)) == differs
+    notes = Study("simclr", **options).report().tables["mine"].layout.notes
+    assert any(mentions(note, "bn_batch_size", 512, 1024, 4096) for note in notes) == differs
+
+
+# Values for all cells
+
+CELLS = [{"id": "usual"}, {"id": "fast", "set": {"lr": 0.9}}]
+
+
+@pytest.mark.parametrize(
+    ("everywhere", "cell", "setting"),
+    [
+        ({"set": {"lr": 0.5}}, {"set": {"optimizer.base_lr": 0.9}}, "optimizer.base_lr"),
+        ({"set": {"lr": 0.5}}, {"grid": {"lr": [0.9]}}, "optimizer.base_lr"),
+        ({"grid": {"lr": [0.1, 0.5]}}, {"set": {"lr": 0.9}}, "optimizer.base_lr"),
+        ({"set": {"evaluate.epochs": 3}}, {"evaluate": {"epochs": 5}}, "evaluate.epochs"),
+        ({"set": {"blur_prob": 0.5}}, {"set": {"first.blur_prob": 0}}, "data.views.first.blur_prob"),
+        ({"data": "cifar10"}, {"set": {"dataset": "pets"}}, "data.dataset"),
+    ],
+)
+def test_a_file_that_replaces_the_value_of_its_own_cell_is_refused(
+    everywhere: dict[str, Any], cell: dict[str, Any], setting: str
+) -> None:
+    cells = [{"id": "usual"}, {"id": "own", **cell}]
+    with raises_naming(ConfigError, "mine.yaml:1", "own", setting):
+        expand(write("mine.yaml", cells=cells, **everywhere))
+    with raises_naming(ConfigError, "mine.yaml:1", "base.yaml:1", setting):
+        expand(write("mine.yaml", extends=write("base.yaml", recipe="byol", **everywhere), cells=cells))
+
+
+def test_a_file_may_replace_the_values_of_the_cells_that_it_inherits() -> None:
+    table = expand(write("mine.yaml", extends=write("base.yaml", cells=CELLS), set={"lr": 0.5}))
+    assert [spec.optimizer.base_lr for spec in read_specs(table).values()] == [0.5, 0.5]
+
+
+@pytest.mark.slow
+def test_an_override_beats_a_cell_in_every_copy_of_the_saved_experiment(workspace: Workspace) -> None:
+    def read_keys(target: str, **options: Any) -> set[str]:
+        return set(workspace.show(target, **options).frame.query("cell != 'untrained'")["encoder_key"])
+
+    workspace.do(f"run {write('mine.yaml', cells=CELLS)} --set lr=0.5 --name saved")
+    expected = read_keys("byol", set={"lr": 0.5})
+    shutil.copy(workspace.home / "experiments/saved/experiment.yaml", "copy.yaml")
+    workspace.do("export results")
+    assert read_keys("saved") == read_keys("copy.yaml") == expected
+    workspace.do("run saved --set lr=0.7")
+    assert read_keys(str(workspace.home / "experiments/saved/earlier-1.yaml")) == expected
+    assert read_keys("saved", source="results.json.gz") == expected
