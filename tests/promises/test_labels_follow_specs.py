@@ -124,6 +124,15 @@ def test_a_caption_has_the_value_of_the_rows_that_apply_it() -> None:
     assert "0.5" in layout.caption
 
 
+@pytest.mark.slow
+def test_a_caption_names_the_weights_of_a_recipe_and_every_evaluation_dataset() -> None:
+    (layout,) = Study(write("mine.yaml", extends="byol", weights=WEIGHTS)).selection.layouts.values()
+    assert Path(WEIGHTS).name in layout.caption
+    study = Study([], encoder=WEIGHTS, grid={"evaluate.dataset": ["digits", "pets-synthetic"]})
+    (layout,) = study.selection.layouts.values()
+    assert mentions(layout.caption, "digits", "pets-synthetic")
+
+
 # The untrained encoder
 
 

@@ -10,7 +10,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from harness.config.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
-from harness.config.encoders import read_description
+from harness.config.encoders import WEIGHTS, read_description
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
 from harness.config.experiment import Experiment, read_table
 from harness.config.labels import (
@@ -73,7 +73,7 @@ RELEASED_ENCODER_CELLS = {
 # the metrics of a sweep without an evaluation; supervised training reports only the loss
 TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss")
 # the settings that every caption already describes
-_STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
+_STATED_SETTINGS = ("model.encoder", WEIGHTS, "data.image_size", "schedule.epochs")
 # a caption omits the first setting of a pair if it equals the second
 _USUALLY_EQUAL = {"schedule.bn_batch_size": "schedule.batch_size", "evaluate.data.image_size": "data.image_size"}
 # every method has its own objective, and the other two settings only identify a run
@@ -479,9 +479,10 @@ def _write_caption(expansion: ExpandedTable) -> str:
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     evaluations = _name_evaluations(replicates)
     if pretrainings:
-        setup = [_describe_encoders(experiment, pretrainings), describe_training(pretrainings, replicates), evaluations]
+        setup = [_describe_encoders(expansion, pretrainings), describe_training(pretrainings, replicates), evaluations]
     else:
-        setup = [f"{evaluations} on {title_dataset(replicates[0].evaluation.data.dataset)}"]
+        datasets = dict.fromkeys(title_dataset(replicate.evaluation.data.dataset) for replicate in replicates)
+        setup = [f"{evaluations} on {join_words(datasets)}"]
     if fixed := _describe_fixed_settings(expansion):
         setup.append(fixed)
     if adapted := _list_adapted_settings(expansion):
@@ -526,15 +527,16 @@ def _name_evaluations(replicates: Sequence[CellReplicate]) -> str:
     return join_words(dict.fromkeys(titles))
 
 
-def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSpec]) -> str:
+def _describe_encoders(expansion: ExpandedTable, pretrainings: Sequence[PretrainSpec]) -> str:
     """Return the networks and image sizes that are really trained, which a profile may have replaced."""
     encoders = []
     for spec in pretrainings:
         model = spec.model
         encoders.append(f"{model.encoder} x{model.width}" if model.width > 1 else model.encoder)
     text = join_words(dict.fromkeys(encoders))
-    if weights := experiment.set.get("model.weights"):
-        text += f" continued from {read_description(str(weights)).title}"
+    starts = {expansion.declared[one.cell].asked.get(WEIGHTS) for one in expansion.replicates if one.pretraining}
+    if len(starts) == 1 and (weights := starts.pop()) and weights.value:
+        text += f" continued from {read_description(str(weights.value)).title}"
     sizes = sorted({spec.data.image_size for spec in pretrainings})
     return f"{text} at {join_words(sizes)} px"
 
