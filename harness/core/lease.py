@@ -11,7 +11,6 @@ import errno
 import json
 import os
 import shutil
-import signal
 import socket
 import sys
 import tempfile
@@ -73,11 +72,11 @@ class LeaseOwner:
             return start_time != self.began
         return not process_exists(self.pid)
 
-    def kill(self) -> None:
-        """End the process immediately, even if it is frozen; do nothing if it has ended or runs on another machine."""
+    def send_signal(self, number: int) -> None:
+        """Send a signal to the process; do nothing if it has ended or runs on another machine."""
         if self.space == pid_namespace_id() and not self.is_dead:
             with suppress(ProcessLookupError):
-                os.kill(self.pid, signal.SIGKILL)
+                os.kill(self.pid, number)
 
 
 def _process_start_time(pid: int) -> str:

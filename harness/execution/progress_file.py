@@ -11,6 +11,8 @@ from harness.core.from_dict import from_dict
 from harness.specs.diagnosis import Diagnosis
 from harness.tracking.records import PROGRESS_FILE
 
+COPY_TIME_FILE = "copying"  # holds the time at which a rank last saw a copy of the dataset advance
+
 
 @dataclass(frozen=True)
 class PhaseProgress:
@@ -69,3 +71,11 @@ def read_progress(folder: Path) -> RunProgress | None:
         if is_storage_failure(error):
             raise
         return None
+
+
+def read_last_copy_time(folder: Path) -> bytes:
+    """Return a value that keeps changing while a node copies the run's dataset."""
+    try:
+        return (folder / COPY_TIME_FILE).read_bytes()
+    except FileNotFoundError:
+        return b""

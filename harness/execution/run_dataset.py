@@ -15,7 +15,7 @@ import stat
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
@@ -139,21 +139,27 @@ class LocalCopies:
             raise NoCopyError(f"that is a tmpfs, where a copy would take {format_bytes(entry['bytes'])} of memory")
         copy.parent.mkdir(parents=True, exist_ok=True)
         with (copy.parent / ".lock").open("w") as lock:
-            if not self._wait_for_lock(lock):
+            if not self._wait_for_lock(lock, _partial_file(copy)):
                 return file
             if _is_complete(copy, entry):  # the process that had the lock has made it
                 return copy
             is_made = self._make_copy(file, copy, entry)
             return copy if is_made else file
 
-    def _wait_for_lock(self, lock: IO[str]) -> bool:
+    def _wait_for_lock(self, lock: IO[str], partial: Path) -> bool:
         """Wait while another process makes the copy; return False if a stop is requested first."""
+        seen_ns = None
         while True:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 if self._observer.stopping():
                     return False
+                with suppress(FileNotFoundError):  # the copy has not begun, or has just ended
+                    changed_ns = partial.stat().st_mtime_ns
+                    if changed_ns != seen_ns:
+                        self._observer.report_copying()
+                    seen_ns = changed_ns
                 time.sleep(WAIT_SECONDS)
             else:
                 return True
@@ -165,7 +171,7 @@ class LocalCopies:
         """
         if self._observer.stopping():
             return False
-        partial = copy.with_name(f".{copy.name}.partial")
+        partial = _partial_file(copy)
         continued = partial.exists()
         try:
             digest = retry_read(lambda: self._append_rest(file, partial, entry["bytes"]), file)
@@ -196,12 +202,19 @@ class LocalCopies:
                 while chunk := part.read(CHUNK_BYTES):
                     if self._observer.stopping():
                         return None
+                    self._observer.report_copying()
                     digest.update(chunk)
                     if part is source:
                         target.write(chunk)
+                    else:
+                        partial.touch()  # the processes that wait for this copy watch the file's time
             target.flush()
             os.fsync(target.fileno())
         return digest.hexdigest()
+
+
+def _partial_file(copy: Path) -> Path:
+    return copy.with_name(f".{copy.name}.partial")
 
 
 def _private_folder(scratch: Path) -> Path:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import signal
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 
@@ -15,7 +17,7 @@ from harness.core.files import shared_path_exists, write_atomically
 from harness.core.text import print_notice
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.context import KILLED_FILE
-from harness.execution.progress_file import read_progress
+from harness.execution.progress_file import COPY_TIME_FILE, read_progress
 from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 from harness.tracking.records import METRICS_FILE, PROGRESS_FILE, MetricLog
@@ -23,6 +25,7 @@ from harness.training.distributed import world_and_rank
 from harness.training.loop import Task, TrainingProgress
 
 FILE_INTERVAL_S = 1.0
+COPY_TIME_INTERVAL_S = 10.0  # every rank may write this file
 # the speed of a run counts as known after this many seconds and steps, not counting its first step
 STEADY_AFTER_S = 10.0
 STEADY_AFTER_UPDATES = 10
@@ -62,6 +65,8 @@ class RunObserver:
 
         self._progress_file = folder / PROGRESS_FILE
         self._progress_written_at = 0.0
+        self._copy_time_file = folder / COPY_TIME_FILE
+        self._copy_time_written_at = -math.inf
         self._first_progress: TrainingProgress | None = None
         self._last_progress = TrainingProgress(done=0, total=0, seconds=0.0, resumed_at=0)
         self.meter = WorkMeter(self._report_phase)
@@ -83,6 +88,14 @@ class RunObserver:
         self.notes.append(line)
         self._progress_written_at = 0.0
         print_notice(line)
+
+    def report_copying(self) -> None:
+        """Show the watchdog that a copy of the dataset advances, which can take hours."""
+        if time.monotonic() - self._copy_time_written_at < COPY_TIME_INTERVAL_S:
+            return
+        self._copy_time_written_at = time.monotonic()
+        with suppress(OSError):  # shared storage can fail temporarily, and the next report follows soon
+            self._copy_time_file.write_text(str(time.time()))
 
     def has_reported(self) -> bool:
         """Return whether the run has reported any metrics, also before an interruption."""

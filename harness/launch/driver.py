@@ -59,6 +59,10 @@ class TrialSetup:
         """Return the file that stores a trial's placement group id and the node id of each rank."""
         return self.folder / f"placement-{trial_id}"
 
+    def process_file(self, trial_id: str, rank: int | None) -> Path:
+        """Return the file in which a rank, or the parent of all ranks, identifies its process for the watchdog."""
+        return self.folder / f"process-{trial_id}-{'parent' if rank is None else rank}"
+
     def read_nodes(self, trial_id: str) -> list[str]:
         """Return the node of each rank of a multi-worker trial; none if its workers have not started."""
         file = self.placement_file(trial_id)

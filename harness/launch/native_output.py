@@ -9,6 +9,7 @@ from __future__ import annotations
 import faulthandler
 import os
 import re
+import signal
 from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -18,6 +19,7 @@ from harness.core.errors import PROCESS_DIED
 from harness.core.text import mask_secrets
 
 STDOUT, STDERR = 1, 2
+STACK_SIGNAL = signal.SIGUSR2  # makes a worker print the Python stacks of its threads, even if it hangs in native code
 NCCL_TIMEOUT = "Watchdog caught collective operation timeout"  # torch prints this on each rank that has waited too long
 CRASH = "Fatal Python error: "  # faulthandler prints this, and then the signal, such as `Segmentation fault`
 SEARCHED_LINES = 5000  # the stacks of all threads follow the cause of a crash
@@ -38,6 +40,7 @@ IRRELEVANT = re.compile(r"^\s*(@ |frame #|\*\*\* SIG|Extension modules|\[Gloo\]|
 def redirect_output(folder: Path, trial_id: str, rank: int) -> None:
     """From now on, write this process's output to a file in a run's folder, with a traceback if the process crashes."""
     faulthandler.enable(STDERR, all_threads=True)
+    faulthandler.register(STACK_SIGNAL, STDERR, all_threads=True)
     # No run fails because of its log. If the folder is not mounted, the check of the node says so.
     with suppress(OSError), (folder / f"output-{trial_id}-rank-{rank}.log").open("ab") as file:
         os.dup2(file.fileno(), STDOUT)
@@ -84,7 +87,8 @@ def list_relevant_lines(outputs: Mapping[int, str]) -> list[str]:
     """Return the last lines that may explain a failure, from a rank that has timed out or crashed if there is one."""
     for rank in sorted(outputs, key=lambda rank: (NCCL_TIMEOUT not in outputs[rank], CRASH not in outputs[rank], rank)):
         text = TRAIN_TRACEBACK.sub("", outputs[rank])
-        text = OUTER_FRAMES.sub(r"\1", OTHER_THREADS.sub("", text))
+        text = OTHER_THREADS.sub("", text)
+        text = OUTER_FRAMES.sub(r"\1" if CRASH in text else "", text)  # any thread may have received STACK_SIGNAL
         text = UPLOADED_CODE.sub("", text)
         lines = [line for line in text.splitlines() if not IRRELEVANT.search(line)]
         lines = [line for line in lines if NCCL_TIMEOUT in line][:1] or lines[-SHOWN_LINES:]

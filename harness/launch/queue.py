@@ -27,7 +27,6 @@ class RunQueue:
         left: the runs that have not ended, by key, in the order of the plan.
         ended: the final status of each ended run, by key; `skipped` if a dependency has failed.
         errors: why each failed run has failed, by key.
-        hangs: why the watchdog has killed a run's current attempt, by key.
         begun: the keys of all runs that were ever taken.
         failed_elsewhere: the keys of the runs that had failed before this command first took them.
 
@@ -41,7 +40,6 @@ class RunQueue:
         self.left = {run.key: run for run in plan.missing}
         self.ended: dict[str, str] = {}
         self.errors: dict[str, str] = {}
-        self.hangs: dict[str, str] = {}
         self.begun = set() if begun is None else begun
         self.failed_elsewhere: set[str] = set()
         self._claims = claims

@@ -10,6 +10,7 @@ from typing import Any
 
 import ray.train
 import ray.train.torch
+import torch
 from ray.train.backend import Backend
 from torch.distributed import DistError
 
@@ -26,6 +27,7 @@ from harness.launch.cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.driver import TrialSetup
 from harness.launch.native_output import redirect_output
 from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
+from harness.launch.watchdog import register_process
 from harness.planning.gpus import Resources
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
@@ -37,13 +39,13 @@ class RunInterruptedError(Exception):
 
 @dataclass(kw_only=True)
 class CheckedTorchConfig(ray.train.torch.TorchConfig):
-    """Makes Ray Train call `check` with each worker's device, and write the placement to `placement_file`.
+    """Makes Ray Train call `check` with each worker's device, and write the placement to the driver's folder.
 
     The workers' output and NCCL's flight recorder go to `run_folder`.
     """
 
     check: Callable[[str], None]
-    placement_file: Path
+    setup: TrialSetup
     run_folder: Path
     trial_id: str
 
@@ -58,10 +60,12 @@ class _CheckedTorchBackend(Backend):
     share_cuda_visible_devices = True  # required by NCCL
 
     def on_start(self, worker_group: Any, backend_config: Any) -> None:
-        worker_group.execute(_keep_evidence, backend_config.run_folder, backend_config.trial_id)
+        setup, trial_id = backend_config.setup, backend_config.trial_id
+        worker_group.execute(_keep_evidence, backend_config.run_folder, trial_id)
+        worker_group.execute(_register_rank, setup, trial_id)
         group = worker_group.execute_single(0, _find_own_group)
         nodes = worker_group.execute(find_own_node)
-        write_json(backend_config.placement_file, {"group": group, "nodes": nodes})
+        write_json(setup.placement_file(trial_id), {"group": group, "nodes": nodes})
         problems = worker_group.execute(_find_problem, backend_config.check)
         for node, problem in zip(nodes, problems, strict=True):
             if problem:
@@ -79,6 +83,10 @@ def _keep_evidence(run_folder: Path, trial_id: str) -> None:
     os.environ.setdefault("TORCH_FR_BUFFER_SIZE", "2000")
     os.environ.setdefault("TORCH_NCCL_DUMP_ON_TIMEOUT", "1")
     os.environ.setdefault("TORCH_FR_DUMP_TEMP_FILE", str(run_folder / "nccl_trace_rank_"))
+
+
+def _register_rank(setup: TrialSetup, trial_id: str) -> None:
+    register_process(setup, trial_id, ray.train.get_context().get_world_rank())
 
 
 def _find_own_group() -> str:
@@ -104,6 +112,11 @@ def _join_workers(store_socket: StoreSocket, backend: str, timeout_s: float) -> 
     os.environ["LOCAL_WORLD_SIZE"] = str(context.get_local_world_size())
     os.environ.setdefault("TORCH_NCCL_ASYNC_ERROR_HANDLING", "1")  # abort NCCL and end the process after a timeout
     join_process_group(store_socket, backend, rank, world, timeout_s)
+    # NCCL connects in its first collective, and has no timeout for that. Here, the watchdog notices a hang soonest.
+    if backend == "nccl":
+        device = ray.train.torch.get_device()
+        torch.cuda.set_device(device)
+        torch.distributed.barrier(device_ids=[device.index])
 
 
 def train_with_workers(
@@ -127,7 +140,7 @@ def train_with_workers(
             backend="nccl" if resources.gpu else "gloo",
             timeout_s=int(setup.context.silent_rank_s),
             check=check,
-            placement_file=setup.placement_file(name),
+            setup=setup,
             run_folder=run_folder,
             trial_id=name,
         ),

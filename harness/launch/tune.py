@@ -59,7 +59,6 @@ from harness.launch.driver import (
 )
 from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
 from harness.launch.native_output import (
-    NCCL_TIMEOUT,
     list_relevant_lines,
     move_output_to_log,
     name_crash,
@@ -73,7 +72,7 @@ from harness.launch.queue import RunQueue
 from harness.launch.slurm import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
 from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
 from harness.launch.tune_results import list_callbacks, make_config, name_experiment, replay_run
-from harness.launch.watchdog import Watchdog
+from harness.launch.watchdog import Watchdog, register_process
 from harness.planning.gpus import (
     ClusterGpus,
     Resources,
@@ -128,7 +127,7 @@ def execute_plan(
 
         searcher = PlanSearcher(queue, resources, setup, say, faulty)
         shutdown.let_runs_finish(searcher.close, say)
-        with closing(claims), Progress(queue, say, on_result), Watchdog(queue, say):
+        with closing(claims), Progress(queue, say, on_result), searcher.watchdog:
             _fit_tuner(searcher, setup, plan, folder if full_runs else site.home / TUNE_FOLDER)
         shutdown.raise_if_stopped()
         if searcher.has_left_to_peers:
@@ -240,30 +239,40 @@ def _ask_gpus_to_check(
     check = ray.remote(max_retries=0, **options)(_check_on_gpu)  # Ray would retry on the same node
     count = min(len(keys), gpus.count)
     names = [f"check-{secrets.token_hex(4)}" for _ in range(count)]
-    tasks = [check.remote(keys[first::count], setup, name) for first, name in enumerate(names)]
-    return [_await_check(task, key, setup, name, say) for task, key, name in zip(tasks, keys, names, strict=False)]
+    answers = {}
+    with Watchdog(setup, say) as watchdog:
+        firsts = {}  # the place of each task's first key
+        for first, name in enumerate(names):
+            watchdog.watch_compile_check(name, len(keys[first::count]))
+            firsts[check.remote(keys[first::count], setup, name)] = first
+        while firsts:
+            (task,), _ = ray.wait(list(firsts))
+            first = firsts.pop(task)
+            hang = watchdog.release(names[first])
+            answers[first] = _read_check(task, keys[first], setup, names[first], hang, say)
+    return [answers[first] for first in range(count)]
 
 
 def _check_on_gpu(keys: list[str], setup: TrialSetup, name: str) -> list[str] | NodeError:
     """Check these runs, and keep the native output with the first. Ray ends the process after a task with a GPU."""
     redirect_output(setup.context.runs_folder.run_folder(keys[0]), name, rank=0)
+    register_process(setup, name, rank=0)
     write_json(setup.placement_file(name), {"nodes": [find_own_node()]})
     from harness.launch.trial import check_compiled_code  # noqa: PLC0415  # imports torch
 
     return check_compiled_code(keys, setup.context)
 
 
-def _await_check(task: Any, key: str, setup: TrialSetup, name: str, say: Say) -> Any:
-    """Return the answer of a check. If its process has crashed, print its last lines and return a NodeError."""
+def _read_check(task: Any, key: str, setup: TrialSetup, name: str, hang: str, say: Say) -> Any:
+    """Return the answer of a check. If its process has crashed or hung, print its last lines and return a NodeError."""
     log = setup.context.runs_folder.log_file(key)
-    ray.wait([task])
     outputs = move_output_to_log(log, name)
     try:
         return ray.get(task)
     except RayTaskError as error:
         reason = describe_error(error.cause)
     except RayError:
-        reason = name_crash(PROCESS_DIED, outputs)
+        reason = hang or name_crash(PROCESS_DIED, outputs)
     for line in list_relevant_lines(outputs):
         say(f"  {line}")
     problem = f"could not check the compiled code: {reason} (log: {display_path(log)})"
@@ -311,10 +320,13 @@ def _run_or_replay(config: dict[str, Any], setup: TrialSetup, run: Callable[...,
 
 
 def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
+    trial_id = tune.get_context().get_trial_id()
     with restore_output():
         if config["resources"]["workers"] == 1:
-            run_folder = setup.context.runs_folder.run_folder(config["key"])
-            redirect_output(run_folder, tune.get_context().get_trial_id(), rank=0)
+            redirect_output(setup.context.runs_folder.run_folder(config["key"]), trial_id, rank=0)
+            register_process(setup, trial_id, rank=0)
+        else:  # this process does not wait for resources either: Ray Train gives up after a minute
+            register_process(setup, trial_id, rank=None)
         from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does not need
 
         run_trial(config, setup)
@@ -384,6 +396,7 @@ class PlanSearcher(Searcher):
         self._resources = resources
         self._setup = setup
         self._say = say
+        self.watchdog = Watchdog(setup, say)
         self._trials: dict[str, _Trial] = {}
         self._companions: dict[str, PlannedRun] = {}  # the runs that were part of another run's trial, by key
         self._replay_id: str | None = None  # the trial that is reporting the results of one of these runs
@@ -445,6 +458,7 @@ class PlanSearcher(Searcher):
                 avoided = self._faulty | (self._nodes.keys() - nodes.keys())
                 placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
                 self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run), avoided)
+                self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
                 self._companions.pop(run.key, None)
                 self._companions |= {companion.key: companion for companion in group[1:]}
                 return make_config(run, _describe_trial(self._trials[trial_id]) | placement)
@@ -519,10 +533,14 @@ class PlanSearcher(Searcher):
             return
         trial = self._trials.pop(trial_id)
         outputs = move_output_to_log(self._queue.runs.log_file(trial.run.key), trial_id)
-        hang = self._queue.hangs.pop(trial.run.key, None)
+        may_have_timed_out = self.watchdog.may_have_timed_out(trial_id)
+        hang = self.watchdog.release(trial_id)
+        if hang:
+            trial.error = f"the run hung: {hang}"
         if error:
             self._release_workers(trial_id)
-            self._blame_hang(trial_id, trial, outputs, hang)
+        if error and (hang or may_have_timed_out):
+            self._blame_all_nodes(trial_id, trial)
         if trial.state in FINISHED_STATES:
             self._note_success(trial)
             self._queue.end(trial.run, trial.state)
@@ -533,7 +551,6 @@ class PlanSearcher(Searcher):
         else:
             self._queue.put_back(trial.run)
         for companion in trial.companions:
-            self._queue.hangs.pop(companion.key, None)
             self._queue.put_back(companion)
 
     def _note_success(self, trial: _Trial) -> None:
@@ -543,20 +560,10 @@ class PlanSearcher(Searcher):
         if new := set(self._health.list_faulty()).difference(known):
             self._say(f"avoiding {name_hosts(new)}: runs that failed there succeeded on other nodes")
 
-    def _blame_hang(self, trial_id: str, trial: _Trial, outputs: Mapping[int, str], hang: str | None) -> None:
-        """After a hang, blame the ranks for which the others waited, or all ranks if that is unknown.
-
-        The rank whose death Ray reports is innocent: torch aborts the waiting ranks, and the watchdog kills rank 0.
-        """
-        waiting = {rank for rank, output in outputs.items() if NCCL_TIMEOUT in output}
-        if not waiting and not hang:
-            return
-        nodes = trial.nodes
+    def _blame_all_nodes(self, trial_id: str, trial: _Trial) -> None:
+        """Count a hang against all nodes of a run, because the rank that dies first is one that has only waited."""
         with suppress(OSError):  # shared storage can fail temporarily
-            nodes = self._setup.read_nodes(trial_id) or nodes
-        silent = [node for rank, node in enumerate(nodes) if rank not in waiting]
-        trial.nodes = list(dict.fromkeys(silent or nodes))
-        trial.error = f"the run hung: {hang or 'NCCL timed out waiting for a rank'}"
+            trial.nodes = self._setup.read_nodes(trial_id) or trial.nodes
 
     def _retry_or_fail(self, trial: _Trial, outputs: Mapping[int, str]) -> None:
         error = _locate_error(name_crash(trial.error, outputs), trial.nodes)

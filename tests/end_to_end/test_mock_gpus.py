@@ -140,9 +140,29 @@ def test_a_hanging_rank_leaves_a_timeout_and_a_flight_record(mock_cuda: Path, tm
     printed = succeed(checkout, "run", *TABLE, **describe_gpus(mock_cuda), **variables)
     folder = checkout.home / "runs" / read_records(checkout.home)["pretrain"].key
     assert mentions(printed, "[rank 0] ", NCCL_TIMEOUT)
-    waiting = {line.partition("]")[0] for line in (folder / "run.log").read_text().splitlines() if NCCL_TIMEOUT in line}
-    assert waiting == {"[rank 0"}, "the searcher blames the ranks that have not timed out"
     assert sorted(file.name for file in folder.glob("nccl_trace_*")) == ["nccl_trace_rank_0", "nccl_trace_rank_1"]
+
+
+@pytest.mark.soak
+def test_a_hang_in_the_setup_of_nccl_is_retried_and_leaves_the_stack_of_each_rank(
+    mock_cuda: Path, tmp_path: Path
+) -> None:
+    """The time limit is 0 once both ranks hang, so that a slow start is never taken for a hang."""
+    checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
+    hung = tmp_path / "hung"
+    hung.mkdir()
+    checkout.change("launch/watchdog.py", "POLL_INTERVAL_S = 60.0", "POLL_INTERVAL_S = 1.0")
+    limit = f"(0 if len(list(Path('{hung}').glob('*'))) == 2 else 1e9)"
+    checkout.change("launch/watchdog.py", ">= START_TIMEOUT_S", f">= {limit}")
+    checkout.plant(
+        "launch/tune.py", '            trial.error = f"the run hung', f"            Path('{hung}').rename('{hung}.')\n"
+    )
+    variables = describe_gpus(mock_cuda) | {"HARNESS_DEVICES": "2", "MOCK_NCCL_SETUP_HANG": str(hung)}
+    printed = succeed(checkout, "run", *TABLE, **variables)
+    log = checkout.home / "runs" / read_records(checkout.home)["pretrain"].key / "run.log"
+    assert mentions(printed, socket.gethostname(), log)
+    frames = [line for line in log.read_text().splitlines() if "_join_workers" in line]
+    assert [frame.partition("]")[0] for frame in frames] == ["[rank 0", "[rank 1"]
 
 
 @pytest.mark.soak

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import math
 import os
 import shutil
 import socket
@@ -16,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -308,6 +310,38 @@ def test_a_requested_stop_ends_the_copying(
         assert open_run_dataset("digits", place, asked).beton_path("train") == shared / "digits" / "train.beton"
     assert copies(scratch) == []
     assert asked.notes == []
+
+
+def test_a_rank_that_waits_for_a_copy_reports_only_while_the_copy_advances(
+    opened: Callable[..., Dataset], observer: RunObserver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, the waiting ranks would hide from the watchdog that the copying rank hangs."""
+    copy = opened().beton_path("train")
+    partial = copy.rename(copy.with_name(".train.beton.partial"))
+    times = iter([1, 2, 2, 2, 3, 3])
+
+    def let_copy_advance(_seconds: float) -> None:
+        if changed := next(times, None):
+            os.utime(partial, (changed, changed))
+        else:
+            partial.rename(copy)
+            fcntl.flock(lock, fcntl.LOCK_UN)
+
+    monkeypatch.setattr(observer, "report_copying", report := Mock())
+    monkeypatch.setattr(run_dataset, "time", SimpleNamespace(sleep=let_copy_advance))
+    with (copy.parent / ".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert opened().beton_path("train") == copy
+    assert report.call_count == 1 + 3, "the first sight of the file, and each change"
+
+
+def test_a_copy_reports_every_chunk(
+    opened: Callable[..., Dataset], observer: RunObserver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(observer, "report_copying", report := Mock())
+    monkeypatch.setattr(run_dataset, "CHUNK_BYTES", 10_000)
+    size = opened().beton_path("train").stat().st_size
+    assert report.call_count == math.ceil(size / 10_000) > 1
 
 
 def test_an_interrupted_copy_is_continued(

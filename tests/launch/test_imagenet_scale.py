@@ -23,7 +23,6 @@ from harness.planning.plan import Plan, PlannedRun, make_plan
 from harness.planning.simulation import predict_run_hours, simulate_schedule
 from harness.planning.site import Site
 from harness.tracking.records import RunsFolder
-from tests.support.nccl_output import OUTPUT_AFTER_TIMEOUT
 
 pytest.importorskip("ray.tune")
 from harness.launch import tune
@@ -80,7 +79,6 @@ class Hang:
     """A fault of nodes on which ranks hang. NCCL aborts the waiting ranks, and Ray reports the first one's death."""
 
     nodes: tuple[int, ...]
-    is_in_kernel: bool = False  # then the hanging ranks time out too
 
     def __call__(self, _attempt: Attempt, node: int) -> float:
         return 15 * MINUTE if node in self.nodes else math.inf
@@ -197,14 +195,10 @@ class SimulatedCluster:
             self.node_ids[node] = f"node{node} after trial {trial_id}"
 
     def _time_out(self, trial_id: str, attempt: Attempt, hang: Hang) -> int:
-        """Leave the files of an attempt that hung, with one rank for each node; return the first node that died."""
+        """Leave the placement of an attempt that hung, with one rank for each node; return the first node that died."""
         placement = {"group": "00" * 18, "nodes": [self.node_ids[node] for node in attempt.nodes]}
         self.setup.placement_file(trial_id).write_text(json.dumps(placement))
-        waiting = [node for node in attempt.nodes if hang.is_in_kernel or node not in hang.nodes] or attempt.nodes
-        folder = self.queue.runs.run_folder(attempt.run.key)
-        folder.mkdir(parents=True, exist_ok=True)
-        for node in waiting:
-            (folder / f"output-{trial_id}-rank-{attempt.nodes.index(node)}.log").write_text(OUTPUT_AFTER_TIMEOUT)
+        waiting = [node for node in attempt.nodes if node not in hang.nodes] or attempt.nodes
         return waiting[0]
 
     def _save_checkpoint(self, attempt: Attempt, trained: float) -> None:
@@ -249,10 +243,11 @@ CASES = {
     "two nodes a run": Case(fault=faulty_nodes(4), faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 4),
     "a method that diverges": Case(fault=diverging_method, done=42, most_attempts=42 + 3, delay=0),
     "four nodes begin to compute NaN": Case(fault=NotANumber(4, since=3), faulty=4, most_attempts=48 + 32 * 4),
-    "two nodes hang": Case(fault=Hang((13, 15)), nodes=16, faulty=2, gpu_memory_gb=40, most_attempts=48 + 32 * 2),
+    "four nodes hang": Case(fault=Hang((0, 1, 2, 3)), faulty=4, most_attempts=48 + 32 * 4, delay=1.25),
     # Nothing tells which node of a run hangs, so their healthy partners are avoided too.
-    "two nodes hang in a kernel": Case(
-        fault=Hang((13, 15), is_in_kernel=True), nodes=16, faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 2
+    "two nodes hang": Case(fault=Hang((13, 15)), nodes=16, faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 2),
+    "half of the nodes hang, and two nodes a run": Case(
+        fault=Hang((0, 1, 2, 3)), faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 4, delay=1.25
     ),
 }
 
@@ -264,6 +259,7 @@ def test_table_5b_on_a_cluster_with_faults(case: Case, tmp_path: Path, monkeypat
     monkeypatch.setattr(tune, "name_hosts", ", ".join)
     monkeypatch.setattr(tune, "remove_placement_group", lambda _: None)
     monkeypatch.setattr(tune, "NODE_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(cluster.searcher.watchdog, "may_have_timed_out", lambda _: isinstance(case.fault, Hang))
     cluster.run()
     predicted = simulate_schedule(plan_table().runs, 8 * (case.nodes - case.faulty), cluster.resources)
     assert list(cluster.queue.ended.values()).count("done") == case.done

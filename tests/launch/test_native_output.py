@@ -15,8 +15,13 @@ from harness.launch import RAY_ENVIRONMENT
 from harness.launch.native_output import list_relevant_lines, move_output_to_log, name_crash
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
-from tests.support.nccl_output import OUTPUT_AFTER_TIMEOUT
 
+# What torch prints on a rank whose collective times out; end_to_end/test_mock_gpus.py provokes the real thing.
+OUTPUT_AFTER_TIMEOUT = """\
+[rank1]:[ProcessGroupNCCL.cpp] [Rank 1] Watchdog caught collective operation timeout: WorkNCCL(OpType=ALLREDUCE)
+terminate called after throwing an instance of 'c10::DistBackendError'
+Fatal Python error: Aborted
+"""
 # One process performs two runs, and crashes in the second while another thread is alive.
 TWO_RUNS = """
 import ctypes, os, pathlib, resource, sys, threading, time

@@ -312,13 +312,13 @@ def test_a_failure_shows_its_node_its_log_and_the_last_output(
 
 
 def test_the_node_of_rank_0_is_not_blamed_alone_for_a_kill_by_the_watchdog(
-    hand_out: Callable[..., Handout], nodes: dict[str, dict[str, float]]
+    hand_out: Callable[..., Handout], nodes: dict[str, dict[str, float]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes |= {"c": NODE, "d": NODE}
     trials = hand_out(16)
     trials.start()
     trials.setup.placement_file(trials.trial(0).trial_id).write_text(json.dumps({"group": "?", "nodes": ["a", "b"]}))
-    trials.queue.hangs[trials.keys[0]] = "no training step"
+    monkeypatch.setattr(trials.searcher.watchdog, "release", lambda _: "no training step")
     trials.end_on("a", 0, PROCESS_DIED)
     assert (trials.start(), trials.list_avoided(0)) == ([0], ["a", "b"])
     assert "no training step" in trials.said[-1]

@@ -74,7 +74,18 @@ int ncclGetUniqueId(UniqueId *id) {
   return SUCCESS;
 }
 
+/* Hang if the folder MOCK_NCCL_SETUP_HANG exists, after leaving a file for this rank there. */
+static void hang_if_asked(int rank) {
+  const char *name = getenv("MOCK_NCCL_SETUP_HANG");
+  int folder = name ? open(name, O_DIRECTORY) : -1;
+  if (folder < 0) return;
+  char file[] = {'0' + rank, 0};
+  close(openat(folder, file, O_CREAT | O_WRONLY, 0600));
+  for (;;) pause();
+}
+
 int ncclCommInitRankConfig(Communicator **created, int world, UniqueId id, int rank) {
+  hang_if_asked(rank);
   if (world > MOST_RANKS) return INVALID_ARGUMENT;
   int file = open(id.path, O_RDWR);
   Slot *slots = mmap(NULL, FILE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
