@@ -115,6 +115,36 @@ supervise() {
   } 2>/dev/null
 }
 
+# Print why this allocation ends. At sites with send_user_signal, a preemption sends the same signal as the time limit.
+name_ending() {
+  if [ -z "$is_signalled" ]; then
+    echo node
+  elif squeue --noheader --jobs="$job" --Format=PreemptTime | grep -q '[0-9]'; then
+    echo preemption
+  else
+    echo time
+  fi
+}
+
+# Count this allocation if it has made no progress. Fail, and say why, if another one would probably be wasted too.
+deserves_requeue() {
+  local endings
+  [ ! -e "$HARNESS_PROGRESS_FILE" ] || return 0
+  endings=$(cat "$wasted_file" 2>/dev/null; name_ending)
+  rm -f "$wasted_file" # it may be a link that a download has brought
+  if [ "$(grep -cx time <<<"$endings")" -ge 2 ]; then
+    say "not requeued: 2 allocations in a row reached their time limit without a new checkpoint, finished run or prepared data;" \
+      "look for a hang in this log, or submit the job with a longer --time"
+  elif [ "$(grep -cx node <<<"$endings")" -ge 6 ]; then
+    say "not requeued: 6 allocations in a row needed other nodes and made no progress; fix the errors in this log, and submit again"
+  elif echo "$endings" >"$wasted_file"; then
+    return 0
+  else
+    say "not requeued: this allocation made no progress, and $wasted_file cannot count it; submit from a writable folder"
+  fi
+  return 1
+}
+
 read -ra launcher <<<"env ${HARNESS_LAUNCHER:-}"
 # Override the folders that a container image sets, which would take precedence over the job's variables and its site file.
 launcher+=(/usr/bin/env HARNESS_ROOT="${HARNESS_ROOT:-}" HARNESS_HOME="${HARNESS_HOME:-}" HARNESS_DATA="${HARNESS_DATA:-}")
@@ -131,10 +161,14 @@ RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
 folder=$(mktemp -d "/tmp/job-$SLURM_JOB_ID-XXXX")
 export RAY_ADDRESS RAY_AUTH_TOKEN RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 HARNESS_REQUEUE_FILE=$folder/requeue
+export HARNESS_PROGRESS_FILE=$folder/progress # the command creates it when it first saves work
 export RAY_prestart_worker_first_driver=0 # Ray would start an idle Python for each core of the first node
 export PYTHONSAFEPATH=1 # no Python process in this job, including Ray's daemons, imports modules from the working directory
+wasted_file=$PWD/slurm-$job.wasted # why each allocation since the last progress has ended
+[ "${SLURM_RESTART_COUNT:-0}" != 0 ] || rm -f "$wasted_file" # SLURM reuses the ids of jobs
 trap 'rm -rf "$folder"' EXIT
-trap ': >>"$HARNESS_REQUEUE_FILE"' TERM
+is_signalled=''
+trap 'is_signalled=yes; : >>"$HARNESS_REQUEUE_FILE"' TERM
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
@@ -144,6 +178,7 @@ done
 supervise python3 -m harness.launch.slurm "$SLURM_NNODES" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
+if [ -e "$HARNESS_PROGRESS_FILE" ] || [ "$code" = 0 ]; then rm -f "$wasted_file"; fi
 
 # SLURM would log SIGTERM as an error. srun may wait for ever for the task of a lost node, so the wait is limited.
 for _ in {1..15}; do
@@ -161,7 +196,7 @@ elif [ "$(squeue --noheader --jobs="$job" --format=%T)" != RUNNING ]; then # can
   code=143 # the exit code for SIGTERM, even if the command had to be killed after Ray exited
 elif [ "${SLURM_RESTART_COUNT:-0}" -ge 5 ] && [ "$SECONDS" -lt 600 ]; then
   say "not requeued: the job keeps restarting, and ran for only $SECONDS s; submit it with a longer --time, or --exclude the faulty node"
-else
+elif deserves_requeue; then
   say "requeueing the job"
   rm -rf "$folder"
   trap '' TERM # requeueing ends this job with SIGTERM

@@ -270,6 +270,7 @@ class Progress:
     def __exit__(self, *_error: object) -> None:
         self._closed.set()
         self._thread.join()
+        self._queue.look_for_progress()
         self._say_ends()
         if self._redraws:
             self._say(self._summarize())
@@ -289,6 +290,7 @@ class Progress:
                 else:
                     self.say_status(running)
                 self._pass_on_results()
+                self._queue.look_for_progress()  # now, because a job may be killed before its runs end
 
     def _choose_pause_s(self) -> float:
         return max(POLL_INTERVAL_S, len(self._queue.list_running()) / RUNS_PER_SECOND)

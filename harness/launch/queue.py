@@ -8,11 +8,12 @@ from contextlib import suppress
 
 from harness.core.errors import describe_error
 from harness.core.files import is_storage_failure
+from harness.core.job_progress import record_job_progress
 from harness.launch.peers import Claims
 from harness.planning.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import end_dead_attempt, end_idle_run
-from harness.tracking.records import RecordError, RunsFolder
+from harness.tracking.records import FINISHED_STATES, RecordError, RunsFolder
 
 POLL_INTERVAL_S = 2.0  # for polling a run that another process is working on
 RUNS_PER_POLL = 20  # with more runs than this, poll less often to limit the load on shared storage
@@ -29,11 +30,18 @@ class RunQueue:
         errors: why each failed run has failed, by key.
         begun: the keys of all runs that were ever taken.
         failed_elsewhere: the keys of the runs that had failed before this command first took them.
+        has_progressed: whether a taken run has finished, or was seen to save a new checkpoint.
 
     """
 
     def __init__(
-        self, plan: Plan, runs: RunsFolder, begun: set[str] | None = None, claims: Claims | None = None
+        self,
+        plan: Plan,
+        runs: RunsFolder,
+        begun: set[str] | None = None,
+        claims: Claims | None = None,
+        *,
+        is_smoke_test: bool = False,
     ) -> None:
         self.plan = plan
         self.runs = runs
@@ -42,8 +50,10 @@ class RunQueue:
         self.errors: dict[str, str] = {}
         self.begun = set() if begun is None else begun
         self.failed_elsewhere: set[str] = set()
+        self.has_progressed = False
         self._claims = claims
-        self._taken: set[str] = set()
+        self._is_smoke_test = is_smoke_test
+        self._taken: dict[str, int] = {}  # the step of each run's checkpoint when it was taken
         self._busy_until: dict[str, float] = {}  # the next polling time of each run that another process holds
         for run in plan.runs:
             if run.key not in self.left:
@@ -87,18 +97,22 @@ class RunQueue:
             group += [other for other in similar if self._is_free(other) and self._claim(other)]
         for member in group:
             self._busy_until.pop(member.key, None)
-            self._taken.add(member.key)
+            self._taken[member.key] = self.find_checkpoint(member.key)
             self.begun.add(member.key)
         return group
 
     def put_back(self, run: PlannedRun) -> None:
         """Return a run to its place. Its record is read before it is taken again, so it may also have finished."""
-        self._taken.discard(run.key)
+        if run.key in self._taken:
+            self.look_for_progress()
+            del self._taken[run.key]
         if self._claims:
             self._claims.remove(run.key)
 
     def end(self, run: PlannedRun, status: str) -> None:
         """Remove a run from the queue, along with any dependent runs that this outcome rules out."""
+        if run.key in self._taken and status in FINISHED_STATES:
+            self._note_progress()
         self.ended[run.key] = status
         del self.left[run.key]
         self.put_back(run)
@@ -112,11 +126,22 @@ class RunQueue:
         self.errors[run.key] = error
         self.end(run, "failed")
 
-    def find_checkpoint(self, run: PlannedRun) -> int:
+    def look_for_progress(self) -> None:
+        """Set `has_progressed` if a taken run has saved a new checkpoint. Thread-safe."""
+        for key, first_step in self._taken.copy().items():
+            if not self.has_progressed and self.find_checkpoint(key) not in (0, first_step):
+                self._note_progress()
+
+    def _note_progress(self) -> None:
+        self.has_progressed = True
+        if not self._is_smoke_test:  # a requeued smoke test starts from scratch
+            record_job_progress()
+
+    def find_checkpoint(self, key: str) -> int:
         """Return the step of a run's last checkpoint, or 0 if it has none."""
         steps = []
         with suppress(OSError):  # shared storage can fail temporarily
-            folder = self.runs.attempt_folder(run.key)
+            folder = self.runs.attempt_folder(key)
             steps = [path.stem.removeprefix("checkpoint-") for path in folder.glob("checkpoints/checkpoint-*.pt")]
         return max((int(step) for step in steps if step.isdecimal()), default=0)
 

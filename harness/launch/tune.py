@@ -113,7 +113,8 @@ def execute_plan(
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address) as dashboard:
         nodes, faulty = _find_usable_nodes(site, folder, say)
         claims = Claims(plan, folder)
-        queue = RunQueue(plan, site.runs, begun, claims if is_in_job() and not full_runs else None)
+        has_peers = is_in_job() and not full_runs
+        queue = RunQueue(plan, site.runs, begun, claims if has_peers else None, is_smoke_test=bool(full_runs))
         if faulty and not full_runs:
             plan = _drop_runs_without_room(queue, site, nodes)
         gpus, resources = _choose_resources(plan, site, nodes, full_runs, say)
@@ -457,7 +458,9 @@ class PlanSearcher(Searcher):
             elif group := self._queue.take(run):
                 avoided = self._faulty | (self._nodes.keys() - nodes.keys())
                 placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
-                self._trials[trial_id] = _Trial(run, group[1:], resources, self._queue.find_checkpoint(run), avoided)
+                self._trials[trial_id] = _Trial(
+                    run, group[1:], resources, self._queue.find_checkpoint(run.key), avoided
+                )
                 self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
                 self._companions.pop(run.key, None)
                 self._companions |= {companion.key: companion for companion in group[1:]}
@@ -573,7 +576,7 @@ class PlanSearcher(Searcher):
         if not self._setup.context.smoke_test:
             suitable = [node for node in self._nodes.values() if count_places([node], trial.resources)]
             retries = _count_retries(len(suitable))
-            step = self._queue.find_checkpoint(trial.run)
+            step = self._queue.find_checkpoint(trial.run.key)
             if self._to_percent(trial.run, step) > self._to_percent(trial.run, trial.first_step):
                 self._health.note_progress(trial.run.key)
             else:

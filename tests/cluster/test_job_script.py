@@ -29,6 +29,10 @@ def record(name):
 # Its exit code is the variable CODE, or CODE_WHEN_TOLD after SIGTERM.
 HARNESS = """
 signal.signal(signal.SIGTERM, lambda *_: (record("told"), sys.exit(int(os.environ.get("CODE_WHEN_TOLD", "143")))))
+if "SAVES" in os.environ:
+    pathlib.Path(os.environ["HARNESS_PROGRESS_FILE"]).touch()
+if "NEEDS_NODES" in os.environ:
+    pathlib.Path(os.environ["HARNESS_REQUEUE_FILE"]).touch()
 record("command")
 while "CODE" not in os.environ:
     time.sleep(0.05)
@@ -149,6 +153,37 @@ def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: i
     assert (ended, user.slurm.asked) == (code, [f"requeue {JOB}"] * is_requeued), log
     assert ("--time" in log) == ("SLURM_RESTART_COUNT" in variables), "the advice for a job that never gets far"
     assert not processes_with(str(user.slurm.folder))
+
+
+def is_requeued(user: Submitter, restarts: int, **variables: str) -> bool:
+    """Play one allocation of a job until SIGTERM, and return whether the job has requeued itself."""
+    (user.root / "command").unlink(missing_ok=True)
+    before = len(user.slurm.asked)
+    user.finish("harness", stop_after="command", SLURM_RESTART_COUNT=str(restarts), **variables)
+    return len(user.slurm.asked) > before
+
+
+def test_only_two_time_limits_in_a_row_without_progress_end_a_job(user: Submitter) -> None:
+    assert is_requeued(user, 0)
+    assert is_requeued(user, 1, SAVES="1")
+    assert is_requeued(user, 2)
+    assert is_requeued(user, 3, PREEMPT_TIME="2026-01-01T12:00:00")
+    assert not is_requeued(user, 4)
+    assert not list(user.root.glob("slurm-*.wasted"))
+
+
+@pytest.mark.soak
+def test_a_new_job_with_the_id_of_an_old_job_counts_anew(user: Submitter) -> None:
+    assert is_requeued(user, 0)
+    assert is_requeued(user, 0)
+
+
+@pytest.mark.soak
+def test_a_job_does_not_ask_for_other_nodes_for_ever(user: Submitter) -> None:
+    """The restart count stays low, as the limit on quick restarts does not end a job whose runs hang for hours."""
+    for _ in range(6):
+        _, log = user.finish("harness", NEEDS_NODES="1", SLURM_RESTART_COUNT="1")
+    assert user.slurm.asked == [f"requeue {JOB}"] * 5, log
 
 
 def test_sigterm_passes_through_make(user: Submitter) -> None:

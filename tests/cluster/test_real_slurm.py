@@ -8,8 +8,9 @@ import shlex
 import shutil
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -211,6 +212,10 @@ def test_a_table_on_mock_gpus_of_which_one_is_broken(slurm: RealSlurm) -> None:
     assert sorted(machines) == [(gpu, 1), (gpu, 1), (gpu, 2), (gpu, 2)], log
 
 
+def reach_time_limit(slurm: RealSlurm, job: str) -> None:
+    slurm.run(f"scontrol update JobId={job} EndTime=now+120")
+
+
 def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     """Move the limit so close that SLURM itself sends its warning, which make has to pass on."""
     job = slurm.submit(
@@ -218,7 +223,7 @@ def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     )
     pause_workers(slurm, job, "limit")
     seen = len(slurm.log(job))
-    slurm.run(f"scontrol update JobId={job} EndTime=now+120")
+    reach_time_limit(slurm, job)
     # the command answers the signal with the time that its runs have to save their progress
     slurm.wait_until(job, lambda: mentions(slurm.log(job)[seen:], f"{GRACE_SECONDS:g} s"))
     signal_workers(slurm, slurm.list_nodes(job), "CONT")
@@ -227,6 +232,48 @@ def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     slurm.control("on", "login", "root", f"scontrol update JobId={job} TimeLimit=1:00:00")
     check_whole_table(slurm.finish(job))
     assert slurm.read_results("limit") == undisturbed
+
+
+def end_allocation(slurm: RealSlurm, job: str, number: int, end: Callable[[], object]) -> str:
+    """Call `end` once the command of a job has started for the `number`-th time; return the job's next state."""
+    slurm.wait_until(job, lambda: slurm.log(job).count("command waits") == number)
+    end()
+    slurm.wait_until(job, lambda: slurm.query(job, "State") not in ("RUNNING", "COMPLETING"))
+    state = slurm.query(job, "State")
+    if state == "PENDING":
+        slurm.control("on", "login", "root", f"scontrol update JobId={job} TimeLimit=1:00:00 StartTime=now")
+    return state
+
+
+def submit_waiting_job(slurm: RealSlurm, first: str = "true") -> str:
+    """Submit a job that executes the command `first`, and then hangs."""
+    command = shlex.quote(f"{first}; echo command waits; exec sleep infinity")
+    return slurm.submit(f"sbatch --nodes=1 cluster/slurm/job.sbatch bash -c {command}")
+
+
+def test_a_job_without_progress_ends_at_its_second_time_limit_and_a_preemption_does_not_count(slurm: RealSlurm) -> None:
+    """Preempt with a grace time, in which the job still counts as running, as it does before its time limit."""
+
+    def preempt() -> None:
+        slurm.control("on", "login", "root", "scontrol update PartitionName=main GraceTime=120")
+        slurm.finish(slurm.submit("sbatch --partition=urgent --nodes=3 --exclusive --wrap=true"))
+        slurm.control("on", "login", "root", "scontrol update PartitionName=main GraceTime=0")
+
+    job = submit_waiting_job(slurm)
+    time_limit = partial(reach_time_limit, slurm, job)
+    endings = enumerate([time_limit, preempt, time_limit], start=1)
+    states = [end_allocation(slurm, job, number, end) for number, end in endings]
+    assert states == ["PENDING", "PENDING", "FAILED"], slurm.log(job)
+    assert mentions(slurm.log(job).splitlines()[-1], "--time")
+    assert not list(slurm.checkout.glob("slurm-*.wasted"))
+
+
+def test_a_job_with_progress_is_requeued_at_its_second_time_limit(slurm: RealSlurm) -> None:
+    """Only the second allocation prepares data."""
+    job = submit_waiting_job(slurm, '[ -z "$SLURM_RESTART_COUNT" ] || HARNESS_DATA=/shared/new harness prepare digits')
+    states = [end_allocation(slurm, job, number, partial(reach_time_limit, slurm, job)) for number in (1, 2)]
+    assert states == ["PENDING", "PENDING"], slurm.log(job)
+    assert not list(slurm.checkout.glob("slurm-*.wasted"))
 
 
 def test_a_preemption(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.core.job_progress import PROGRESS_VARIABLE
 from harness.launch import queue as queue_module
+from harness.launch.progress import Progress
 from harness.launch.queue import RunQueue
 from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import find_encoder_key
@@ -143,3 +146,45 @@ def test_the_record_of_a_dead_run_gets_the_reason(queue: RunQueue, hold: Holding
     queue.fail(byol, "its process died")
     record = runs.read(byol.key)
     assert (record.state, record.error) == ("failed", "its process died")
+
+
+@pytest.fixture
+def progress_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv(PROGRESS_VARIABLE, str(tmp_path / "progress"))
+    return tmp_path / "progress"
+
+
+@pytest.mark.parametrize("is_put_back", [True, False], ids=["the run stops", "the command ends first"])
+def test_only_a_new_checkpoint_is_progress_of_a_job(
+    queue: RunQueue, hold: Holding, progress_file: Path, is_put_back: bool
+) -> None:
+    run = queue.plan.runs[0]
+    attempt = hold(run.key)
+    checkpoints = attempt.folder / "checkpoints"
+    checkpoints.mkdir()
+    (checkpoints / "checkpoint-000000007.pt").touch()
+    attempt.release()
+    assert queue.take(run)
+    queue.put_back(run)
+    assert not progress_file.exists()
+
+    assert queue.take(run)
+    (checkpoints / "checkpoint-000000008.pt").touch()
+    if is_put_back:
+        queue.put_back(run)
+    else:
+        with Progress(queue, print):
+            pass
+    assert progress_file.exists()
+
+
+@pytest.mark.parametrize(
+    ("status", "is_smoke_test", "counts"), [("done", False, True), ("failed", False, False), ("done", True, False)]
+)
+def test_a_finished_run_is_progress_of_a_job_unless_it_would_be_repeated(
+    queue: RunQueue, progress_file: Path, status: str, is_smoke_test: bool, counts: bool
+) -> None:
+    queue = RunQueue(queue.plan, queue.runs, is_smoke_test=is_smoke_test)
+    run, *_ = take_ready(queue)
+    queue.end(run, status)
+    assert progress_file.exists() == counts

@@ -16,6 +16,7 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, read_file, retry_read, write_json
+from harness.core.job_progress import record_job_progress
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.images import EncodedImage, encode_image
 from harness.data.storage import targets
@@ -211,6 +212,7 @@ class JournaledWriter:
         state = {"source": self._source, "whole": self._finished_files, "begun": self._current_file}
         images = {"done": self._converter.done, "tally": vars(self._converter.stats)}
         write_json(self.folder / "state.json", state | images)
+        record_job_progress()
 
     def _rows(self, path: Path) -> Path:
         return self.folder / f"{path.name}.rows"

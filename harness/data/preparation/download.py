@@ -22,6 +22,7 @@ from urllib.request import build_opener
 
 from harness.core.errors import DataError, UserError, first_line, is_disk_full
 from harness.core.files import shared_path_exists
+from harness.core.job_progress import record_job_progress
 from harness.core.text import Say, escape_controls, format_bytes, mask_secrets
 from harness.data.preparation.inventory import find_missing_datasets
 from harness.data.preparation.prepare import explain_write_errors, lock_dataset
@@ -173,12 +174,15 @@ def fetch_files(name: str, download: Download, target: Path) -> None:
         problem = f"the download needs {format_bytes(needed)}, but {target.parent} has only {format_bytes(free)}"
         raise DataError(problem, SPACE_REMEDY)
     for file in download.files:
+        is_new = not (folder / file.path).exists()
         try:
             with _explain_failure(name, f"{file.path} from {download.server}"), _limit_transfer(file.size_bytes):
                 file.fetch(folder)
         except DataError:
             (folder / file.path).unlink(missing_ok=True)
             raise
+        if is_new:
+            record_job_progress()
     folder.rename(target)
 
 

@@ -22,6 +22,7 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.errors import DataError, is_disk_full
 from harness.core.files import is_listed, is_storage_failure, retry_read, shared_path_exists, write_durably
+from harness.core.job_progress import record_job_progress
 from harness.core.lease import hold_lease
 from harness.core.parallel_map import parallel_map
 from harness.core.text import Say, format_bytes
@@ -249,6 +250,7 @@ def _convert_and_install(
             raise DataError(f"{name}: {mismatch}")
         manifest.save(staging.new)
         staging.finish()
+    record_job_progress()
     find_dataset(name, staging.final.parent)  # from now on, its name means these images
     _print_summary(name, manifest, staging.final, say)
     return manifest

@@ -22,6 +22,7 @@ import pytest
 from PIL import Image
 
 from harness.core.errors import DataError
+from harness.core.job_progress import PROGRESS_VARIABLE
 from harness.data.preparation import convert, prepare
 from harness.data.preparation.convert import JournaledWriter
 from harness.data.preparation.prepare import add_image_list, prepare_custom_dataset, prepare_dataset
@@ -473,6 +474,22 @@ def test_a_read_error_does_not_make_a_custom_dataset_seem_missing(images: Path, 
     prepare_custom_dataset("mine", tmp_path, print, images)
     with failing("*/manifest.json"), pytest.raises(OSError, match="Input/output error"):
         find_dataset("mine", tmp_path)
+
+
+def test_only_newly_prepared_images_are_progress_of_a_slurm_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    progress_file = tmp_path / "progress"
+    monkeypatch.setenv(PROGRESS_VARIABLE, str(progress_file))
+    with monkeypatch.context() as saving_often:
+        saving_often.setattr(convert, "IMAGES_PER_SAVE", 2)
+        with pytest.raises(KeyboardInterrupt):
+            prepare_dataset("digits", tmp_path, print, progress=Mock(side_effect=[*range(5), KeyboardInterrupt]))
+    for _ in ("a saved part", "the finished dataset"):
+        assert progress_file.exists()
+        progress_file.unlink()
+        prepare_dataset("digits", tmp_path, print)
+    assert not progress_file.exists()
 
 
 def test_a_read_error_keeps_an_interrupted_preparation(

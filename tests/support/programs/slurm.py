@@ -61,8 +61,11 @@ print(*(nodes if "--Node" in sys.argv else ["127.0.0.1"]), sep="\\n")
 """
 # The user has excluded node7.
 SQUEUE = """
-import pathlib, sys
-print("node7" if "--format=%x" in sys.argv else (pathlib.Path(__file__).parent / "state").read_text())
+import os, pathlib, sys
+if "--Format=PreemptTime" in sys.argv:
+    print(os.environ.get("PREEMPT_TIME", "N/A"))
+else:
+    print("node7" if "--format=%x" in sys.argv else (pathlib.Path(__file__).parent / "state").read_text())
 """
 
 
