@@ -24,8 +24,10 @@ from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, first_line
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
 FABRIC_REMEDY = "use another node, or ask an administrator to start nvidia-fabricmanager on this one"
+CUDNN_REMEDY = "torch brings its own cuDNN, so remove the other from LD_LIBRARY_PATH, as with `module unload cudnn`"
 SELF_TEST_TOLERANCE = 0.25  # in standard deviations of the output; rounding to bfloat16 causes errors of up to 0.03
 DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
+GPU_IN_USE = re.compile("out of memory|ALLOC|busy or unavailable")  # in errors of CUDA, cuBLAS and cuDNN
 # the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
 OLDEST_DRIVER = {"12": 525, "13": 580}
 CUDA_12_COMMAND = "`HARNESS_TORCH=cuda12 make setup`"
@@ -52,28 +54,67 @@ def has_streams(device: torch.device) -> bool:
 
 
 def require_gpu(device: str) -> None:
-    """Raise ConfigError unless torch can compute on this GPU, and gets the same results as on the CPU.
+    """Raise ConfigError unless torch can load cuDNN and train on this GPU, and gets the same results as on the CPU.
 
     Only a computation shows this: torch also finds GPUs that are too old for its kernels. The test changes neither
     torch's settings nor its random state.
     """
     with explain_unusable_gpu():
         torch.ones(1, device=device).item()
+        _load_cudnn()
         wrong = _find_wrong_operation(torch.device(device))
     if wrong:
         problem = f"{platform.node()}: GPU {device} failed its self-test, because {wrong} differs from the CPU's"
         raise ConfigError(problem, "exclude this node, and report it to an administrator")
 
 
-def _find_wrong_operation(device: torch.device) -> str | None:
-    """Compare a convolution and a matrix product with the CPU; half precision uses other parts of a GPU than float32.
+def require_any_gpu() -> None:
+    """Raise ConfigError if every GPU of this node fails `require_gpu`; a GPU that another process fills is not judged.
 
-    The outputs are large enough to occupy every multiprocessor.
+    One broken GPU does not make the others useless, and each run tests the GPUs that it gets.
+    """
+    count = torch.cuda.device_count()
+    for number in range(count):
+        try:
+            require_gpu(f"cuda:{number}")
+        except ConfigError as error:
+            if GPU_IN_USE.search(error.problem):
+                return
+            if number == count - 1:
+                raise
+        else:
+            return
+
+
+def _load_cudnn() -> None:
+    """Raise ConfigError if cuDNN is older than torch needs. Every run asks for the version, but no operator does."""
+    try:
+        torch.backends.cudnn.version()  # type: ignore[no-untyped-call]
+    except RuntimeError as error:
+        reason = " ".join(first_line(error).partition(". ")[0].split())
+        raise ConfigError(f"{platform.node()}: torch cannot use cuDNN: {reason}", CUDNN_REMEDY) from None
+
+
+@torch.enable_grad()
+def _take_training_step(images: Tensor, weights: Tensor) -> Tensor:
+    """Return the weights after one step, whose backward pass loads other parts of cuDNN than a forward pass."""
+    weights = weights.detach().requires_grad_()
+    hidden = torch.nn.functional.batch_norm(torch.conv2d(images, weights), None, None, training=True)
+    loss = torch.conv2d(hidden, weights).square().mean()
+    (gradient,) = torch.autograd.grad(loss, weights)
+    return weights.detach() - 10 * gradient  # so large that a wrong gradient shows
+
+
+def _find_wrong_operation(device: torch.device) -> str | None:
+    """Compare a few operations with the CPU, also in half precision, which uses other parts of a GPU than float32.
+
+    The first two outputs are large enough to occupy every multiprocessor.
     """
     generator = torch.Generator().manual_seed(0)
     operations: dict[str, tuple[Callable[..., Tensor], list[tuple[int, ...]]]] = {
         "a convolution": (torch.conv2d, [(16, 16, 34, 34), (64, 16, 3, 3)]),
         "a matrix product": (torch.matmul, [(2048, 32), (32, 2048)]),
+        "a training step": (_take_training_step, [(4, 16, 12, 12), (16, 16, 3, 3)]),
     }
     half = torch.bfloat16 if supports_bfloat16(device) else torch.float16
     for name, (operation, shapes) in operations.items():
@@ -144,13 +185,13 @@ def compiler_warning(device: torch.device) -> str | None:
     """Return what this machine lacks to compile GPU kernels, and what to do; None if nothing, or without a GPU."""
     if device.type != "cuda":
         return None
-    missing = _find_missing_compiler()
+    missing = find_missing_compiler()
     if missing is None:
         return None
     return f"not compiled (slower): {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
 
 
-def _find_missing_compiler() -> str | None:
+def find_missing_compiler() -> str | None:
     """Return the first missing thing with which Triton builds the launcher of a kernel."""
     if not (os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")):
         return "a C compiler"

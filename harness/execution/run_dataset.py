@@ -132,10 +132,10 @@ class LocalCopies:
         if not self._scratch.is_dir():
             raise NoCopyError("there is no such folder")
         entry = self._manifest.files[file.name]
-        copy = _private_folder(self._scratch) / self._manifest.dataset / entry["sha256"][:16] / file.name
+        copy = _copy_file(_private_folder(self._scratch), self._manifest, file.name)
         if _is_complete(copy, entry):
             return copy
-        if entry["bytes"] > MAX_BYTES_IN_MEMORY and _is_in_memory(self._scratch):
+        if entry["bytes"] > MAX_BYTES_IN_MEMORY and name_file_system(self._scratch) == "tmpfs":
             raise NoCopyError(f"that is a tmpfs, where a copy would take {format_bytes(entry['bytes'])} of memory")
         copy.parent.mkdir(parents=True, exist_ok=True)
         with (copy.parent / ".lock").open("w") as lock:
@@ -195,7 +195,7 @@ class LocalCopies:
         """Append what an unfinished copy lacks, and return the sha256 of all of it; None if a stop is requested."""
         digest = hashlib.sha256()
         with file.open("rb") as source, partial.open("a+b") as target:
-            _check_space(size - target.tell(), partial.parent)
+            check_space(size - target.tell(), partial.parent)
             source.seek(target.tell())
             target.seek(0)
             for part in (target, source):
@@ -213,6 +213,15 @@ class LocalCopies:
         return digest.hexdigest()
 
 
+def _folder_prefix() -> str:
+    return f"harness-{os.getuid()}-"
+
+
+def _copy_file(folder: Path, manifest: Manifest, name: str) -> Path:
+    digest: str = manifest.files[name]["sha256"]
+    return folder / manifest.dataset / digest[:16] / name
+
+
 def _partial_file(copy: Path) -> Path:
     return copy.with_name(f".{copy.name}.partial")
 
@@ -224,7 +233,7 @@ def _private_folder(scratch: Path) -> Path:
     create one folder each. All of them see the folder that was created first, so they take turns by locking all that
     they see, and the first process marks one folder as chosen. Other users cannot hold these locks.
     """
-    prefix = f"harness-{os.getuid()}-"
+    prefix = _folder_prefix()
 
     def list_folders() -> list[Path]:
         return sorted(filter(_is_private, scratch.glob(f"{prefix}*")))
@@ -256,20 +265,33 @@ def _is_complete(copy: Path, entry: dict[str, Any]) -> bool:
     return copy.exists() and copy.stat().st_size == entry["bytes"]
 
 
-def _is_in_memory(folder: Path) -> bool:
-    """Return whether a folder is on a tmpfs, whose files count towards the memory of the job that writes them."""
+def name_file_system(folder: Path) -> str:
+    """Return the type of a folder's file system, such as `ext4`, `nfs4` or `tmpfs`; empty if it is unknown."""
     mounts = Path("/proc/self/mountinfo")
     if not mounts.exists():
-        return False
+        return ""
     device = folder.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
     for mount in mounts.read_text(errors="replace").splitlines():
         if mount.split()[2] == number:
-            return " - tmpfs " in mount
-    return False
+            return mount.partition(" - ")[2].split()[0]
+    return ""
 
 
-def _check_space(needed: int, folder: Path) -> None:
+def count_bytes_to_copy(manifest: Manifest, scratch: Path) -> int:
+    """Return the size of a dataset's image files, without what this user's copies in `scratch` already take."""
+    folders = list(filter(_is_private, scratch.glob(f"{_folder_prefix()}*")))
+    missing = 0
+    for name, entry in manifest.files.items():
+        if name.endswith(".beton"):
+            copies = [_copy_file(folder, manifest, name) for folder in folders]
+            sizes = [file.stat().st_size for file in (*copies, *map(_partial_file, copies)) if file.exists()]
+            missing += entry["bytes"] - max(sizes, default=0)
+    return missing
+
+
+def check_space(needed: int, folder: Path) -> None:
+    """Raise NoCopyError if a copy of this size would leave too little of the disk free."""
     disk = shutil.disk_usage(folder)
     reserve = min(disk.total // 10, MAX_RESERVE_BYTES)
     if needed + reserve > disk.free:

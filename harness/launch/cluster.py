@@ -238,7 +238,9 @@ def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None
             raise ConfigError(f"{folder} does not exist on node {name}", remedy)
 
 
-def inspect_nodes(is_local: bool, folders: Sequence[str] = ()) -> tuple[dict[str, Node], dict[str, ConfigError]]:
+def inspect_nodes(
+    is_local: bool, folders: Sequence[str] = (), tests_gpus: bool = True
+) -> tuple[dict[str, Node], dict[str, ConfigError]]:
     """Return the resources and GPU properties of each usable node, and the fault of each other node, by node id."""
     inspect = ray.remote(num_cpus=0, max_calls=1)(_inspect_this_node)
     usable = list_nodes()
@@ -247,7 +249,7 @@ def inspect_nodes(is_local: bool, folders: Sequence[str] = ()) -> tuple[dict[str
         lists_gpus = resources.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in resources
         if lists_gpus or not is_local:
             pinned = inspect.options(scheduling_strategy=pin_to_node(node))
-            answers[node] = pinned.remote(package_versions(), folders, lists_gpus)
+            answers[node] = pinned.remote(package_versions(), folders, lists_gpus, tests_gpus)
     deadline = time.monotonic() + NODE_TIMEOUT_S
     faults = {}
     for node, answer in answers.items():
@@ -261,10 +263,17 @@ def inspect_nodes(is_local: bool, folders: Sequence[str] = ()) -> tuple[dict[str
 
 
 def _inspect_this_node(
-    versions: Mapping[str, str], folders: Iterable[str], lists_gpus: bool
+    versions: Mapping[str, str], folders: Iterable[str], lists_gpus: bool, tests_gpus: bool
 ) -> list[tuple[str, int, bool]]:
     check_this_node(versions, folders)
-    return list_local_gpus() if lists_gpus else []
+    if not lists_gpus:
+        return []
+    from harness.core.devices import require_any_gpu  # noqa: PLC0415  # imports torch
+
+    gpus = list_local_gpus()
+    if tests_gpus:
+        require_any_gpu()
+    return gpus
 
 
 def _explain_fault(host: str, error: RayError) -> ConfigError:
@@ -274,7 +283,7 @@ def _explain_fault(host: str, error: RayError) -> ConfigError:
         remedy = "remove this node from the cluster, or restart it"
         return ConfigError(f"node {host} did not respond within {NODE_TIMEOUT_S:g} s", remedy)
     reason = str(error).strip().splitlines()[-1]
-    remedy = "install the same environment as on this machine"
+    remedy = "install the same environment as on this machine, and keep other CUDA libraries out of LD_LIBRARY_PATH"
     return ConfigError(f"node {host} cannot run the harness ({reason})", remedy)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -13,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays_of
 
-from harness.core.devices import copy_arrays_to_device, require_gpu, suggest_gpu_remedy
+from harness.core.devices import copy_arrays_to_device, require_any_gpu, require_gpu, suggest_gpu_remedy
 from harness.core.errors import ConfigError
 from harness.planning.machines import list_local_gpus
 from tests.support.messages import mentions, raises_naming
@@ -102,3 +103,34 @@ def test_one_wrong_number_fails_the_self_test(operation: str, wrong: float, monk
     monkeypatch.setattr(torch, operation, compute_wrongly)
     with raises_naming(ConfigError, platform.node(), "bfloat16"):
         require_gpu("cpu")
+
+
+def test_a_wrong_gradient_fails_the_self_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    differentiate = torch.autograd.grad
+
+    def lose_gradient(loss: torch.Tensor, weights: torch.Tensor) -> tuple[torch.Tensor, ...]:
+        return differentiate(loss, weights) if loss.dtype == torch.float32 else (torch.zeros_like(weights),)
+
+    monkeypatch.setattr(torch.autograd, "grad", lose_gradient)
+    with torch.no_grad(), raises_naming(ConfigError, platform.node(), "bfloat16"):
+        require_gpu("cpu")
+
+
+@pytest.mark.parametrize(
+    ("errors", "is_usable"),
+    [
+        pytest.param(["uncorrectable ECC error", None], True, id="one broken"),
+        pytest.param(["uncorrectable ECC error"] * 2, False, id="all broken"),
+        pytest.param(["CUDA error: out of memory"] * 2, True, id="all full"),
+        pytest.param(["CUDA-capable device(s) is/are busy or unavailable"] * 2, True, id="exclusive mode"),
+    ],
+)
+def test_a_node_is_faulty_only_if_all_its_gpus_are_broken(
+    errors: list[str | None], is_usable: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setattr(
+        "harness.core.devices.require_gpu", Mock(side_effect=[one and ConfigError(one) for one in errors])
+    )
+    with nullcontext() if is_usable else raises_naming(ConfigError, "ECC"):
+        require_any_gpu()

@@ -175,6 +175,19 @@ def test_the_doctor_checks_gpus_loader_and_nccl(mock_cuda: Path, tmp_path: Path)
 
 
 @pytest.mark.soak
+def test_an_older_cudnn_fails_the_doctor_and_the_start_of_a_command(mock_cuda: Path, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
+    variables = describe_gpus(mock_cuda, count=1) | {"MOCK_CUDNN_MINOR": "1"}
+    findings = json.loads(checkout.harness("doctor", *TABLE, "--json", **variables).stdout)
+    (failure,) = (finding for finding in findings if finding["state"] == "fail")
+    assert mentions(failure["remedy"], "LD_LIBRARY_PATH")
+    refused = checkout.harness("run", *TABLE, **variables)
+    assert refused.returncode == 2
+    assert mentions(refused.stderr, failure["found"], failure["remedy"])
+    assert not list(checkout.home.glob("runs/*/run.log"))
+
+
+@pytest.mark.soak
 def test_a_smoke_test_in_bfloat16(mock_cuda: Path, tmp_path: Path) -> None:
     checkout = make_bfloat16_checkout(tmp_path)
     succeed(checkout, "smoke-test", *TABLE, **describe_gpus(mock_cuda, count=1))

@@ -5,30 +5,37 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+import tempfile
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 pytest.importorskip("ray")
 
+from ray.exceptions import RayTaskError
+
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
+from harness.core.text import format_bytes
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution.run_dataset import LocalCopies
 from harness.launch.doctor.findings import Finding
 from harness.launch.doctor.loader import LoaderSpeed, Reading, check_loader, judge_loader, prepare_cold_read
 from harness.launch.doctor.network import NetworkSpeed, judge_network
-from harness.launch.doctor.nodes import check_ray
+from harness.launch.doctor.nodes import check_compiler, check_ray
+from harness.launch.doctor.scratch import check_scratch, try_scratch
 from harness.launch.doctor.storage import create_probe, try_leases, try_writing
 from harness.launch.doctor.workers import Worker, merge_nodes
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from tests.support.messages import mentions
+from tests.support.messages import mentions, raises_naming
 
 
 def test_a_node_with_a_folder_of_its_own_is_noticed(tmp_path: Path) -> None:
@@ -97,7 +104,7 @@ def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
     worker = Worker("node1", gpu=0, threads=8, actor=None)
     speed = LoaderSpeed(cold=300, warm=400, gpu_name="NVIDIA H100 80GB HBM3")
     monkeypatch.setattr("harness.launch.doctor.loader.ask_workers", lambda *_: ({worker: speed}, []))
-    (finding,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""))
+    (finding,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), copying_hosts=())
     assert finding.state == state, finding
     assert mentions(finding.found, 400)
 
@@ -125,3 +132,75 @@ def test_one_faulty_node_stands_out_among_many() -> None:
     many, one = merge_nodes(healthy + faulty)
     assert mentions(many.where, "node0", 6)
     assert one.where == "node7"
+
+
+@pytest.fixture
+def worker(monkeypatch: pytest.MonkeyPatch) -> Worker:
+    """Return a worker with a GPU, whose calls run in this process."""
+
+    def get(call: Callable[[], object]) -> object:
+        try:
+            return call()
+        except ConfigError as error:
+            raise RayTaskError("task", "", error) from None
+
+    monkeypatch.setattr("ray.wait", lambda calls, **_: (calls, []))
+    monkeypatch.setattr("ray.get", get)
+    return Worker("node1", gpu=0, threads=8, actor=SimpleNamespace(call=SimpleNamespace(remote=lambda call: call)))
+
+
+@pytest.mark.parametrize(("compiler", "missing"), [("", "C compiler"), ("cc", "headers")])
+def test_a_node_that_cannot_compile_is_named_unless_compilation_is_off(
+    compiler: str,
+    missing: str,
+    worker: Worker,
+    planned: Callable[..., Plan],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    plan = planned(expand_table("5b", "imagenet", seeds=1))
+    if compiler:
+        monkeypatch.setenv("CC", compiler)
+    else:
+        monkeypatch.delenv("CC", raising=False)
+        monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("sysconfig.get_path", lambda *_, **__: str(tmp_path))
+    (finding,) = check_compiler([worker], plan)
+    assert (finding.state, finding.where) == ("warn", "node1")
+    assert mentions(finding.found, missing)
+    monkeypatch.setenv("HARNESS_COMPILE", "0")
+    assert check_compiler([worker], plan) == []
+
+
+@pytest.mark.parametrize("file_system", ["tmpfs", "lustre", "nfs4"])
+def test_scratch_that_is_no_local_disk_does_not_hide_slow_storage(
+    file_system: str,
+    worker: Worker,
+    planned: Callable[..., Plan],
+    data: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("harness.launch.doctor.scratch.name_file_system", lambda _: file_system)
+    site = Site(home=tmp_path, data=data, tracking_uri="", scratch=str(tmp_path))
+    (finding,), copying_hosts = check_scratch([worker], planned(expand_table("5b", "laptop", seeds=1)), site)
+    assert (finding.state, copying_hosts) == ("warn", set())
+    assert mentions(finding.found, file_system)
+
+
+@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="needs a second file system")
+def test_scratch_needs_another_disk_with_room_for_the_copies_that_it_lacks(
+    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.launch.doctor.scratch.name_file_system", lambda _: "ext4")
+    with raises_naming(ConfigError, "HARNESS_DATA"):
+        try_scratch(tmp_path, data, ["digits"])
+
+    digits = open_dataset("digits", data)
+    train_bytes = digits.beton_path("train").stat().st_size
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as disk:
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=0, free=train_bytes))
+        with raises_naming(ConfigError, format_bytes(train_bytes)):
+            try_scratch(Path(disk), data, ["digits", "imagenet"])
+        LocalCopies(digits.manifest, Path(disk), Mock(stopping=lambda: False)).nearest(digits.beton_path("train"))
+        try_scratch(Path(disk), data, ["digits", "imagenet"])

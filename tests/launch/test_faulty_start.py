@@ -15,6 +15,8 @@ import pytest
 import torch
 
 from harness.config.expand import expand_table
+from harness.core import devices
+from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError
 from harness.launch.driver import Outcome
 from harness.planning.cost import MachineSpeeds
@@ -34,6 +36,9 @@ ERROR_802 = (  # torch's words
     "Unexpected error from cudaGetDeviceCount(). Did you run some cuda functions before calling NumCudaDevices() "
     "that might have already set an error? Error 802: system not yet initialized"
 )
+OLD_CUDNN = (
+    "cuDNN version incompatibility: PyTorch was compiled  against (9, 10, 2) but found runtime version (9, 1, 0)."
+)
 Task = Callable[[], object]
 
 
@@ -45,6 +50,11 @@ def healthy(task: Task) -> object:
 def without_fabric_manager(task: Task) -> object:
     with patch("torch.cuda.get_device_properties", side_effect=RuntimeError(ERROR_802)):
         return task()
+
+
+def with_old_cudnn(task: Task) -> object:
+    with patch("torch.backends.cudnn.version", side_effect=RuntimeError(OLD_CUDNN)):
+        return healthy(task)
 
 
 def without_mount(task: Task) -> object:
@@ -67,6 +77,7 @@ class FakeCluster:
         monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (9, 0))
         monkeypatch.setattr(cluster, "ray", SimpleNamespace(nodes=self._list, remote=self._remote, get=self._get))
         monkeypatch.setattr(cluster, "pin_to_node", str)
+        monkeypatch.setattr(devices, "require_gpu", lambda _device: require_gpu("cpu"))
         monkeypatch.setattr(tune, "connect_to_ray", nullcontext)
         monkeypatch.setattr(tune, "list_compile_checks", lambda *_: [])
         monkeypatch.setattr(tune, "_fit_tuner", self._finish_trials)
@@ -113,6 +124,7 @@ def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     ("fault", "reason"),
     [
         pytest.param(without_fabric_manager, "802", id="CUDA error"),
+        pytest.param(with_old_cudnn, "(9, 1, 0)", id="old cuDNN"),
         pytest.param(without_mount, "sweep-", id="missing mount"),
         pytest.param(Mock(side_effect=GetTimeoutError), f"{cluster.NODE_TIMEOUT_S:g}", id="no response"),
         pytest.param(Mock(side_effect=WorkerCrashedError), "died", id="crash"),

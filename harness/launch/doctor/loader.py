@@ -6,7 +6,7 @@ import math
 import os
 import secrets
 import time
-from collections.abc import Generator, Sequence
+from collections.abc import Collection, Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -64,8 +64,11 @@ class LoaderSpeed:
     gpu_name: str
 
 
-def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Finding]:
-    """Report the worker whose loader is slowest relative to its GPU; nothing if no pretraining run reads JPEGs."""
+def check_loader(workers: Sequence[Worker], plan: Plan, site: Site, copying_hosts: Collection[str]) -> list[Finding]:
+    """Report the worker whose loader is slowest relative to its GPU; nothing if no pretraining run reads JPEGs.
+
+    On `copying_hosts`, runs read a copy on the node's disk, so the speed of shared storage does not matter there.
+    """
     try:
         chosen = call_with_time_limit(partial(_choose_pretraining, plan, site), STORAGE_LIMIT_S)
         if chosen is None:
@@ -99,8 +102,9 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Find
         finding = Finding("ok", "loader", "", _describe_speed(speeds[slowest], slowest.threads))
     else:
         needed = {worker: _predict_images_per_s(run, plan, speed.gpu_name) for worker, speed in speeds.items()}
-        slowest = min(speeds, key=lambda worker: speeds[worker].cold / needed[worker])
-        finding = judge_loader(speeds[slowest], needed[slowest], slowest.threads, bool(site.scratch))
+        expected = {one: speed.warm if one.host in copying_hosts else speed.cold for one, speed in speeds.items()}
+        slowest = min(speeds, key=lambda worker: expected[worker] / needed[worker])
+        finding = judge_loader(speeds[slowest], needed[slowest], slowest.threads, slowest.host in copying_hosts)
     return [*findings, replace(finding, where=slowest.host)]
 
 

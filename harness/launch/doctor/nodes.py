@@ -13,9 +13,10 @@ from functools import partial
 import ray
 import torch
 
-from harness.core.devices import require_gpu
+from harness.core.devices import COMPILER_REMEDY, find_missing_compiler, require_gpu
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes, pluralize
+from harness.execution.context import requested_compilation
 from harness.launch.cluster import (
     Node,
     check_resources_fit,
@@ -26,6 +27,7 @@ from harness.launch.cluster import (
 from harness.launch.doctor.findings import Finding, explain_error
 from harness.launch.doctor.loader import check_loader
 from harness.launch.doctor.network import check_network
+from harness.launch.doctor.scratch import check_scratch
 from harness.launch.doctor.storage import check_storage
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
 from harness.planning.gpus import describe_lack_of_memory, predict_resources, summarize_gpus
@@ -50,7 +52,7 @@ def main() -> None:
 def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
     try:
         with connect_to_ray(site.ray_address):
-            nodes, faults = inspect_nodes(site.is_local)
+            nodes, faults = inspect_nodes(site.is_local, tests_gpus=False)  # `check_gpus` tests every GPU
             for fault in faults.values():
                 yield Finding("fail", "ray", "", fault.problem, fault.remedy or "")
             yield check_ray()
@@ -59,10 +61,13 @@ def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
             workers = start_workers(site.threads)
             gpus = check_gpus(workers)
             yield from gpus
+            yield from check_compiler(workers, plan)
             storage = check_storage(workers, site)
             yield from storage
             if not any(finding.state == "fail" for finding in storage):
-                yield from check_loader(workers, plan, site)
+                scratch, copying_hosts = check_scratch(workers, plan, site)
+                yield from scratch
+                yield from check_loader(workers, plan, site, copying_hosts)
             # NCCL would hang on a broken GPU, and on a busy GPU its buffers could take memory that a run needs.
             if all(finding.state == "ok" for finding in gpus):
                 yield from check_network(workers)
@@ -121,6 +126,22 @@ def _try_gpu(number: int) -> tuple[str, int, int]:
     torch.cuda.set_device(number)
     free, total = torch.cuda.mem_get_info()
     return torch.cuda.get_device_name(), free, total
+
+
+def check_compiler(workers: Sequence[Worker], plan: Plan) -> list[Finding]:
+    """Check that each node with GPUs has what torch.compile needs, if a missing run would be compiled."""
+    is_needed = any(run.spec.training_spec(plan.specs).is_compiled for run in plan.missing)
+    if not is_needed or requested_compilation() is False:
+        return []
+    remedy = f"{COMPILER_REMEDY}, or set HARNESS_COMPILE=0 to accept slower runs"
+    calls = {worker: find_missing_compiler for worker in workers if worker.gpu == 0}
+    answers, findings = ask_workers(calls, "compile", remedy)
+    for worker, missing in answers.items():
+        if missing:
+            findings.append(Finding("warn", "compile", worker.host, f"torch.compile lacks {missing}", remedy))
+        else:
+            findings.append(Finding("ok", "compile", worker.host, "found a C compiler and Python.h"))
+    return merge_nodes(findings)
 
 
 if __name__ == "__main__":

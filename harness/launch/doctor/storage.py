@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 import uuid
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -28,8 +27,6 @@ def check_storage(workers: Sequence[Worker], site: Site) -> list[Finding]:
         findings += _check_read_only_data(one_a_node, site.data)
     else:
         findings += _check_shared_folder(one_a_node, "HARNESS_DATA", site.data, try_writing)
-    if site.scratch:
-        findings += _check_scratch(one_a_node, site.scratch)
     return merge_nodes(findings)
 
 
@@ -81,19 +78,3 @@ def try_leases(probe: Path) -> None:
     taken = probe / TAKEN_FILE
     if link_once(file, taken) or rename_once(file.parent, taken.parent):
         raise ConfigError("linking or renaming overwrites existing targets, so two commands could claim the same run")
-
-
-def _check_scratch(workers: Sequence[Worker], scratch: str) -> list[Finding]:
-    """Check the folder for copies of datasets; without it, runs read the shared files."""
-    remedy = f"create {scratch} on each node's local disk, or set HARNESS_SCRATCH to another folder"
-    answers, failures = ask_workers(dict.fromkeys(workers, partial(_try_scratch, scratch)), "storage", remedy)
-    findings = [replace(failure, state="warn", found=f"HARNESS_SCRATCH: {failure.found}") for failure in failures]
-    successes = [Finding("ok", "storage", worker.host, "HARNESS_SCRATCH is writable") for worker in answers]
-    return successes + findings
-
-
-def _try_scratch(scratch: str) -> None:
-    try:
-        tempfile.TemporaryFile(dir=scratch).close()
-    except OSError as error:  # omit the random file name, so that identical findings can be merged
-        raise ConfigError(f"not writable: {error.strerror}") from None
