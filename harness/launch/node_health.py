@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
@@ -9,6 +10,7 @@ from harness.launch.cluster import Node, count_places
 from harness.planning.gpus import Resources
 
 FAULTY_AFTER_RUNS = 2  # one run may fail by chance
+SHARED_AFTER_RUNS = 3  # if so many runs fail in the same way, the fault may be one of all nodes
 
 
 class NodeHealth:
@@ -48,3 +50,19 @@ class NodeHealth:
             if count_places(others.values(), resources) >= resources.workers:
                 chosen = others
         return chosen
+
+
+class SimilarFailures:
+    """Groups failed runs by their error, ignoring the host and all words with digits, such as ranks and run keys."""
+
+    def __init__(self) -> None:
+        self._runs_by_error = defaultdict[str, set[str]](set)
+
+    def add(self, key: str, error: str, hosts: Iterable[str]) -> bool:
+        """Record a failure; return True if it is the one with which SHARED_AFTER_RUNS different runs failed alike."""
+        for host in hosts:
+            error = re.sub(rf"\b{re.escape(host)}\b", "", error)
+        keys = self._runs_by_error[re.sub(r"\S*\d\S*", "", error)]
+        is_new = key not in keys
+        keys.add(key)
+        return is_new and len(keys) == SHARED_AFTER_RUNS

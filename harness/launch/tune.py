@@ -65,7 +65,7 @@ from harness.launch.native_output import (
     redirect_output,
     restore_output,
 )
-from harness.launch.node_health import FAULTY_AFTER_RUNS, NodeHealth
+from harness.launch.node_health import FAULTY_AFTER_RUNS, SHARED_AFTER_RUNS, NodeHealth, SimilarFailures
 from harness.launch.peers import Claims, LeftToPeersError
 from harness.launch.progress import Progress, label_run
 from harness.launch.queue import RunQueue
@@ -126,10 +126,13 @@ def execute_plan(
         if keys := list_compile_checks(plan, resources):
             _check_compiled_code(keys, setup, gpus, say, faulty)
 
-        searcher = PlanSearcher(queue, resources, setup, say, faulty)
+        check_nodes = partial(_find_usable_nodes, site, folder, lambda _: None)
+        searcher = PlanSearcher(queue, resources, setup, say, faulty, check_nodes)
         shutdown.let_runs_finish(searcher.close, say)
         with closing(claims), Progress(queue, say, on_result), searcher.watchdog:
             _fit_tuner(searcher, setup, plan, folder if full_runs else site.home / TUNE_FOLDER)
+        if searcher.shared_fault:  # first, because a job that asks for another node is sent a signal
+            raise searcher.shared_fault
         shutdown.raise_if_stopped()
         if searcher.has_left_to_peers:
             raise LeftToPeersError(f"this job ends: other jobs will finish {pluralize(len(queue.left), 'run')}")
@@ -382,6 +385,9 @@ class PlanSearcher(Searcher):
 
     Ready runs start in order, because small runs would otherwise take every GPU that a multi-GPU run is waiting for.
     The exception is a retry that waits for another node: later runs may use the nodes that the retry avoids.
+
+    `check_nodes` repeats the start-up check, and raises ConfigError if no node passes it. That error becomes
+    `shared_fault`, and no more runs start.
     """
 
     def __init__(
@@ -391,6 +397,7 @@ class PlanSearcher(Searcher):
         setup: TrialSetup,
         say: Say,
         faulty: Collection[str] = (),
+        check_nodes: Callable[[], object] = lambda: None,
     ) -> None:
         super().__init__()
         self._queue = queue
@@ -403,6 +410,9 @@ class PlanSearcher(Searcher):
         self._replay_id: str | None = None  # the trial that is reporting the results of one of these runs
         self._is_closed = False
         self.has_left_to_peers = False
+        self.shared_fault: ConfigError | None = None
+        self._check_nodes = check_nodes
+        self._similar_failures = SimilarFailures()
         self._failed_in_a_row = 0  # the runs that have failed here, and nowhere else, since the last success
         self._nodes: dict[str, Node] = {}
         self._faulty = set(faulty)  # the nodes that failed the check at start-up, which are not in `_nodes`
@@ -582,6 +592,10 @@ class PlanSearcher(Searcher):
             else:
                 self._health.note_failure(trial.run.key, trial.nodes)
         self._queue.log_failure(trial.run, error)
+        self._look_for_shared_fault(trial)
+        if self.shared_fault:
+            self._queue.put_back(trial.run)
+            return
         self._failures[trial.run.key].append(_Failure(step, trial.nodes))
         log = display_path(self._queue.runs.log_file(trial.run.key))
         gives_up = self._count_failures(trial.run, step) > retries
@@ -592,6 +606,21 @@ class PlanSearcher(Searcher):
             self._fail_or_leave_node(trial.run, error)
         else:
             self._queue.put_back(trial.run)
+
+    def _look_for_shared_fault(self, trial: _Trial) -> None:
+        """Check the nodes again if the first runs fail alike, instead of letting every run use up its retries."""
+        self._queue.look_for_progress()
+        if self.shared_fault or self._queue.has_progressed:
+            return
+        hosts = [name_hosts([node]) for node in set(trial.nodes)]
+        if not self._similar_failures.add(trial.run.key, trial.error, hosts):
+            return
+        try:
+            self._check_nodes()
+        except ConfigError as error:
+            self._say(f"stopping: {SHARED_AFTER_RUNS} runs failed in the same way, and no node passes its check now")
+            self.shared_fault = error
+            self.close()
 
     def _fail_or_leave_node(self, run: PlannedRun, error: str) -> None:
         """Fail a run, unless this job's only node seems faulty and the job can move to another node."""

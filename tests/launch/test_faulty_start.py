@@ -1,4 +1,4 @@
-"""Check a command whose nodes are faulty from the start. Ray's tasks run in this process."""
+"""Check a command whose nodes are faulty before its first step. Ray's tasks run in this process."""
 
 from __future__ import annotations
 
@@ -179,3 +179,73 @@ def test_a_cpu_build_beside_a_cuda_build_gets_the_command_that_replaces_it(
     monkeypatch.setattr(cluster, "package_versions", lambda: {"torch": node})
     with raises_naming(ConfigError, driver, node, "HARNESS_TORCH=cuda make setup"):
         cluster.check_this_node({"torch": driver}, [])
+
+
+class FailingTrials:
+    """Plays Tune for all of Table 5b on eight nodes, of which the first `faulty` change after the start-up check."""
+
+    def __init__(self, fake: FakeCluster, faulty: int, broken_cell: str = "", finished: int = 0) -> None:
+        self.attempts = 0
+        self._fake = fake
+        self._faulty = [f"n{number}" for number in range(faulty)]
+        self._broken_cell = broken_cell
+        self._finished = finished  # the number of runs that finish before the nodes change
+        fake.nodes |= {f"n{number}": healthy for number in range(8)}
+        speeds = MachineSpeeds(find_machine("h100", "here"))
+        self._plan = make_plan([expand_table("5b", "imagenet")], fake.site.runs, speeds)
+
+    def run(self) -> Outcome:
+        with patch.object(tune, "_fit_tuner", self._play), patch.object(tune, "write_specs"):
+            return tune.execute_plan(self._plan, self._fake.site, self._fake.said.append)
+
+    def _play(self, searcher: tune.PlanSearcher, *_: object) -> None:
+        """Give each trial the first node that it does not avoid, and end the trials in their order."""
+        broken = {run.key for run in self._plan.runs if run.cells[0] == self._broken_cell}
+        trials: list[tuple[str, dict[str, Any]]] = []
+        while True:
+            while isinstance(config := searcher.suggest(str(self.attempts)), dict):
+                trials.append((str(self.attempts), config["run"]))
+                self.attempts += 1
+            if not trials:
+                return
+            trial_id, run = trials.pop(0)
+            node = min(self._fake.nodes.keys() - {"head", *run["avoided_nodes"]})
+            has_changed = int(trial_id) >= self._finished
+            if has_changed:
+                self._fake.nodes |= dict.fromkeys(self._faulty, with_old_cudnn)
+            fails = run["key"] in broken or (has_changed and node in self._faulty)
+            report = {"state": "failed" if fails else "done", "error": f"{node}: {OLD_CUDNN}", "nodes": [node] * 8}
+            searcher.on_trial_result(trial_id, report)
+            searcher.on_trial_complete(trial_id, error=fails)
+
+
+@pytest.mark.slow
+def test_a_fault_that_reaches_every_node_stops_the_command_with_one_error(fake: FakeCluster) -> None:
+    trials = FailingTrials(fake, faulty=8)
+    with raises_naming(ConfigError, "(9, 1, 0)", "LD_LIBRARY_PATH"):
+        trials.run()
+    assert trials.attempts <= 8 + 2, "one for each node, and the retries of the first two runs"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fault", "done"),
+    [
+        pytest.param({"faulty": 4}, 48, id="half of the nodes"),
+        pytest.param({"faulty": 0, "broken_cell": "table5b:byol"}, 42, id="a broken method"),
+        pytest.param({"faulty": 8, "finished": 1}, 1, id="after progress"),
+    ],
+)
+def test_other_faults_do_not_stop_the_command(fake: FakeCluster, fault: dict[str, Any], done: int) -> None:
+    assert list(FailingTrials(fake, **fault).run().statuses.values()).count("done") == done
+
+
+@pytest.mark.slow
+def test_a_job_of_an_array_moves_if_its_node_fails_the_second_check(
+    fake: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SLURM_ARRAY_JOB_ID", "17")
+    monkeypatch.setenv("SLURM_NNODES", "1")
+    with pytest.raises(ConfigError):
+        FailingTrials(fake, faulty=8).run()
+    assert (tmp_path / "requeue").read_text(), "the job script then keeps the array off this node"
