@@ -72,7 +72,9 @@ def test_assumed_heads_are_noted_until_they_are_given() -> None:
     """Check the row of an imported ViT, that of a training which continues from it, and that of a copy of this."""
     torch.save(VisionTransformer(16, 8, num_classes=0, embed_dim=16, depth=1, num_heads=1).state_dict(), "vit.pth")
     pretrain("--data garden --set precision=float32 --set model.weights=vit.pth --set encoder=vit --name mine")
-    before, after = sorted(find_notes("mine", "num_heads"), key=lambda note: mentions(note, "BYOL"))
+    execute("evaluate vit.pth --data garden --name start")
+    (before,) = find_notes("start", "num_heads")
+    (after,) = find_notes("mine", "num_heads")
     assert mentions(before, "vit.pth", "--architecture", "num_heads=1")
     assert mentions(after, "BYOL", "--architecture", "num_heads=1")
     execute("import vit.pth --as sure --architecture num_heads=1")

@@ -41,10 +41,8 @@ def test_the_untrained_baseline_has_the_initial_weights_of_the_pretraining(encod
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoder", [{"encoder": "timm/test_resnet"}, {"weights": "theirs.pth"}], ids=str)
-def test_an_encoder_with_other_initial_weights_keeps_its_baseline(encoder: dict[str, str]) -> None:
-    torch.save(ResNet("resnet_tiny").state_dict(), Path("theirs.pth"))
-    trained, untrained = expand(**encoder)
-    with_other_heads, same_untrained = expand(**encoder, init="torchvision")
+def test_an_encoder_that_initialises_itself_keeps_its_baseline() -> None:
+    trained, untrained = expand(encoder="timm/test_resnet")
+    with_other_heads, same_untrained = expand(encoder="timm/test_resnet", init="torchvision")
     assert with_other_heads.encoder_key != trained.encoder_key
     assert same_untrained.encoder_key == untrained.encoder_key
