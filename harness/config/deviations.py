@@ -79,12 +79,14 @@ def _find_protocol_size(paper: ResolvedCell, here: ResolvedCell) -> int | None:
 
 def _list_scaled(run: ResolvedRun) -> Iterator[ReplacedSetting]:
     """Yield the values of a run that the profile has replaced."""
-    stack, paper, scaling, _ = run.folded
+    stack, paper, scaling, settings = run.folded
+    of_user = {one.where for one in stack.literal.values()}  # also the origin of the settings that follow these values
     used = dict(flatten_settings(to_json_value(run.spec)))
     used["precision"] = getattr(run.spec, "precision", None)  # the JSON form omits the default, float32
     for name in scaling.rules:
         value = paper[name].value if name in paper else stack.usual.get(name)
-        if name not in stack.literal and used.get(name) not in (None, value):
+        is_users = name in settings and settings[name].where in of_user
+        if not is_users and used.get(name) not in (None, value):
             is_own = name in paper and not is_in_our_files(paper[name].where)
             yield ReplacedSetting(stack.prefix + name, value, used[name], is_own=is_own)
 

@@ -194,6 +194,12 @@ def test_the_summary_and_the_notes_say_if_batch_norm_uses_a_part_of_the_batch(pr
     assert any(mentions(note, "bn_batch_size", 512, 1024, 4096) for note in notes) == differs
 
 
+def test_the_profile_is_not_blamed_for_a_setting_that_follows_an_override() -> None:
+    for size, scaled in ((256, []), (1024, [("schedule.bn_batch_size", 512)])):
+        (replicate,) = expand("simclr", set={"batch_size": size}, profile="imagenet-node").replicates
+        assert [(one.setting, one.here) for one in replicate.converted] == scaled
+
+
 # Values for all cells
 
 CELLS = [{"id": "usual"}, {"id": "fast", "set": {"lr": 0.9}}]
