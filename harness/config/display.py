@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
+# the keys that options can set
+DISPLAY_OPTIONS = ("labels", "caption", "test", "baseline", "differences", "plus_minus", "matrix", "wide")
+
 
 @dataclass(frozen=True, kw_only=True)
 class Display:
@@ -14,7 +17,7 @@ class Display:
         question: what a built-in table finds out, for `harness list`.
         test: which combinations of each row show test results: the best (`chosen`), `all` or `none`.
         labels: display names for settings, values, methods, encoders, cells, evaluations and metrics.
-        caption: replaces the table's caption. The epochs, data, evaluation and seeds then appear only in the notes.
+        caption: replaces the table's caption. The generated caption then becomes a note below the table.
         baseline: the cell, method or encoder against which paired differences are computed.
         differences: whether the table has a column with the paired differences.
         plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).

@@ -405,7 +405,8 @@ def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:
 def legend_lines(table: Table) -> list[str]:
     """Return one line for each symbol in the table, plus the layout's legend."""
     layout = table.layout
-    lines = [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
+    lines = [table.description] if layout.custom_caption else []  # a custom caption may omit the setup
+    lines += [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
     if any(map(layout.is_diagnostic, layout.metrics)):
         limit = COLLAPSED_BELOW_SPREAD
         lines.append(

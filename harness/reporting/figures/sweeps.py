@@ -60,6 +60,8 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
         notes.append("Small points are single configurations; large points are means over the other settings.")
     signs = "".join(scored["signs"])
     notes += [f"{sign} {mark} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
+    if layout.custom_caption:
+        notes.insert(0, table.description)
     return Drawing(
         figure=layout.name,
         name=layout.name,
