@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import pandas as pd
 
-from harness.config.default_names import choose_name
 from harness.config.experiment import Experiment
-from harness.config.names import is_file_name
+from harness.config.names import DEFAULT_PROFILE, is_file_name
 from harness.config.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
 from harness.config.setting_names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
 from harness.core.text import print_line
 from harness.study.inputs import Importer, warn_of_changed_experiment
+from harness.study.profiles import find_profile
 from harness.study.references import (
     address_with_seed,
     load_named_encoder,
@@ -42,7 +42,7 @@ def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> E
 
     Nothing is saved. Pass the result to `Study`, which validates it for a profile, and plans or runs it.
     """
-    importer = Importer("laptop", print_line, executes=not is_file_name(str(target)))
+    importer = Importer(DEFAULT_PROFILE, print_line, executes=not is_file_name(str(target)))
     targets, changes = parse_input([target] if target else [], options)
     found, figures, _ = read_targets(targets or [Experiment()], importer)
     if len(found) != 1 or figures:
@@ -50,7 +50,7 @@ def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> E
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
     command = use_full_names(changes, found, {})
-    return choose_name(modify_experiment(command.sign(found[0]), importer.import_inputs(command.changes)))
+    return modify_experiment(command.sign(found[0]), importer.import_inputs(command.changes))
 
 
 def sweep(
@@ -85,7 +85,7 @@ def curves(*targets: Target, **options: Any) -> pd.DataFrame:
 
 
 @hide_working_folder()
-def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop") -> nn.Module:
+def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profile: str | None = None) -> nn.Module:
     """Load an encoder as a torch module with standard batch norm layers, in eval mode on the CPU.
 
     The encoder maps images (N, 3, H, W) to features (N, features). All encoders, including imported models, expect RGB
@@ -96,16 +96,17 @@ def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profi
             encoder such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation run selects the encoder that
             was evaluated. `table5b:byol@100` is the snapshot after 100 epochs.
         seed: the seed of the cell; by default, its first seed.
-        profile: the profile that the cell was run with.
+        profile: the profile that the cell was run with; by default, that of the saved experiment, or `laptop`.
 
     """
+    profile = profile or find_profile([to_plain(encoder, "encoder")])
     reference = address_with_seed(to_plain(encoder, "encoder"), seed, profile)
     warn_of_changed_experiment(reference)
     return load_named_encoder(reference, profile).eval()
 
 
 @hide_working_folder()
-def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> Method:
+def load_method(run: str, seed: int | None = None, profile: str | None = None) -> Method:
     """Load the method of a finished pretraining run with all its networks, in eval mode on the CPU.
 
     BYOL has `online.encoder`, `online.projector`, `predictor` and `target`. A custom method is built from the copy of
@@ -115,9 +116,10 @@ def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> M
         run: a cell such as `table5b:byol`, an experiment with one encoder, or a run key or its prefix. The key of an
             evaluation run selects the pretraining run that was evaluated.
         seed: the seed of the cell; by default, its first seed.
-        profile: the profile that the cell was run with.
+        profile: the profile that the cell was run with; by default, that of the saved experiment, or `laptop`.
 
     """
+    profile = profile or find_profile([to_plain(run, "run")])
     reference = address_with_seed(to_plain(run, "run"), seed, profile)
     warn_of_changed_experiment(reference)
     return load_named_method(reference, profile).eval()

@@ -14,6 +14,7 @@ import io
 import keyword
 import os
 import re
+import shlex
 import signal
 import sys
 from collections.abc import Sequence
@@ -47,7 +48,7 @@ COMMAND_GROUPS = {
         "plan": Command("estimate the cost without running anything", "table5b --profile imagenet --gpus 64"),
         "doctor": Command("check this machine or cluster, and suggest fixes", "table5b --profile imagenet"),
         "smoke-test": Command("train for a few steps to find problems early", "table5b --profile imagenet"),
-        "status": Command("show what is running, or the state of all runs of a target", "table5b"),
+        "status": Command("list the recent experiments, or all runs of a target", "table5b"),
         "report": Command("write tables and figures, or a PDF report, from finished runs", "table5b"),
     },
     "Aliases of run": RUN_ALIASES,
@@ -166,6 +167,8 @@ def main(arguments: list[str] | None = None) -> int:
         words = sys.argv[1:] if arguments is None else arguments
         options = vars(parse_arguments(words))
         command = options.pop("command")
+        if "command_line" in options:
+            options["command_line"] = shlex.join(["harness", *words])
         if submission := options.pop("submission", None):
             return submission.submit(words, options)
         return command(**options)

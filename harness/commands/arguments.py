@@ -9,8 +9,8 @@ from argparse import ArgumentParser, ArgumentTypeError
 def add_profile(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--profile",
-        default=os.environ.get("PROFILE") or "laptop",
-        help="scale of the experiments; see `harness list profiles` (default: %(default)s)",
+        default=os.environ.get("PROFILE") or None,
+        help="scale of the experiments; see `harness list profiles` (default: as a saved experiment ran, or laptop)",
     )
 
 

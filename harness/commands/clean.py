@@ -10,11 +10,13 @@ from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
-from harness.config.experiment import saved_names
+from harness.config.experiment import name_owner, saved_names
+from harness.config.saving import forget_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.core.text import escape_controls, join_words, pluralize, print_line, print_notice
 from harness.planning.site import Site, read_site
+from harness.study.profiles import find_profile, find_saved_name
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.removal import Usage
 from harness.study.sync import open_mlflow, sync_home
@@ -83,7 +85,7 @@ def clean(
     address: str | None,
     reason: str | None,
     restore: list[str] | None,
-    profile: str,
+    profile: str | None,
 ) -> int:
     """Delete files, or retire or restore runs."""
     if bool(address) != bool(reason):
@@ -92,6 +94,9 @@ def clean(
     if len(actions) > 1:
         raise ConfigError("choose only one action: delete (NAME, --states, --snapshots), --retire or --restore")
     site = read_site()
+    words = [*names, *(restore or ()), *filter(None, [address])]
+    _refuse_stems(words)
+    profile = profile or find_profile(words)
     usage = Usage(site, profile)
     if address and reason:
         return _retire_runs(_find_named([address], usage, profile, site), reason, usage, site)
@@ -111,6 +116,15 @@ def clean(
     if not names and (kept := _list_kept_files(site.runs.keys(), site, snapshots=True)):
         print_line(f"kept: {_megabytes(kept)} of snapshots; `harness clean --snapshots` deletes them")
     return 0
+
+
+def _refuse_stems(words: Sequence[str]) -> None:
+    """Raise ConfigError for an abbreviated name, which could come to mean another experiment than the user expects."""
+    for word in words:
+        typed = name_owner(word.partition(":")[0])
+        name = find_saved_name(word)
+        if name not in ("", typed, f"table{typed}"):
+            raise ConfigError(f"'{typed}' is only the start of a name", f"give the whole name, {name}")
 
 
 @dataclass
@@ -140,7 +154,7 @@ def _find_named(names: Sequence[str], usage: Usage, profile: str, site: Site) ->
             named.runs.update(usage.list_runs(name))
         elif ":" in name:
             cell = resolve_cell(name, profile)
-            named.owners.add(cell.name)
+            named.owners.add(name_owner(cell.name))
             named.runs.update(cell.runs())
         elif KEY_START.fullmatch(name):
             named.keys.add(resolve_run_key(name, profile, site.runs))
@@ -217,11 +231,14 @@ def _remove(named: _Named, usage: Usage, profile: str, site: Site, yes: bool) ->
         _print_pretrainings("keeping these pretraining runs, although no other experiment uses them:", unused, site)
         print_line(f"`harness clean {' '.join(record.key for record in unused)}` deletes them")
 
-    def update_mlflow() -> None:
+    def forget() -> None:
+        for name in saved:
+            if not usage.is_queued(name):
+                forget_profile(name, profile)
         if named.owners or keys:
             _update_mlflow(site, [(profile, name) for name in saved if name not in saved_names()])
 
-    _delete_files(partial(_list_files, keys, named.experiments, usage, site), yes, update_mlflow)
+    _delete_files(partial(_list_files, keys, named.experiments, usage, site), yes, forget)
 
 
 def _print_pretrainings(heading: str, records: Sequence[Record], site: Site) -> None:

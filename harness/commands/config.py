@@ -11,7 +11,7 @@ from harness.commands.arguments import add_profile
 from harness.config.expand import expand_experiment
 from harness.config.experiment import DEFAULT_EVALUATION, Experiment
 from harness.config.method_names import resolve_short_names
-from harness.config.names import PAPER_PROFILE
+from harness.config.names import DEFAULT_PROFILE, PAPER_PROFILE
 from harness.config.setting_names import EVALUATION_PREFIX, find_settings
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
@@ -42,8 +42,9 @@ def add_arguments(command_parser: ArgumentParser) -> None:
     parser.set_defaults(command=settings)
 
 
-def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
+def settings(recipe: str, word: str | None, evaluate: str, profile: str | None) -> int:
     """Print the name of each setting, its value in the paper and its value with the given profile."""
+    profile = profile or DEFAULT_PROFILE
     paper = read_settings(recipe, evaluate, PAPER_PROFILE)
     here = read_settings(recipe, evaluate, profile)
     names = list(here)

@@ -21,6 +21,7 @@ from harness.reporting.explain import (
     list_remarks,
     summarize_run,
 )
+from harness.study.profiles import find_profile
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results
@@ -39,9 +40,10 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=explain)
 
 
-def explain(address: str, profile: str, json: bool, details: bool) -> int:
+def explain(address: str, profile: str | None, json: bool, details: bool) -> int:
     """Print the results, settings, commits and costs of a cell's runs, or of one run."""
     site = read_site()
+    profile = profile or find_profile([address])
     if ":" in address:
         expansion = resolve_cell(address, profile)
         results = read_results(site.runs, expansion.runs(), warn=print_notice)

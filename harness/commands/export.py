@@ -13,6 +13,7 @@ from harness.planning.site import read_site
 from harness.specs.base import Spec
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.study.inputs import warn_of_changed_experiment
+from harness.study.profiles import find_profile
 from harness.study.references import (
     ENCODER_HELP,
     address_with_seed,
@@ -52,10 +53,10 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=export)
 
 
-def export(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
+def export(address: str, profile: str | None, form: str, out: Path | None, seed: int | None) -> int:
     """Export an encoder or all results."""
     if address != "results":
-        return export_encoder(address, profile, form, out, seed)
+        return export_encoder(address, profile or find_profile([address]), form, out, seed)
     file = out or Path("results.json.gz")
     runs = pluralize(export_results(file), "run")
     size = file.stat().st_size / 1e6

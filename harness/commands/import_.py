@@ -10,6 +10,7 @@ from harness.config.encoders import check_name
 from harness.core.text import print_line
 from harness.models.interop.import_options import ImportOptions
 from harness.study.inputs import warn_of_changed_experiment
+from harness.study.profiles import find_profile
 from harness.study.references import ENCODER_HELP, import_reference
 
 
@@ -34,9 +35,10 @@ def numbers(text: str) -> tuple[float, ...]:
     return tuple(float(part) for part in text.split(","))
 
 
-def import_encoder(reference: str, name: str, profile: str, **options: Any) -> int:
+def import_encoder(reference: str, name: str, profile: str | None, **options: Any) -> int:
     """Store an encoder from another project as a finished run."""
     check_name(name)
     warn_of_changed_experiment(reference)
+    profile = profile or find_profile([reference])
     import_reference(reference, name, profile, ImportOptions(**options), print_line)
     return 0

@@ -72,7 +72,7 @@ def describe_profiles() -> dict[str, str]:
 
 
 def describe_experiments() -> dict[str, str]:
-    """Return the rows, the varied settings and the number of seeds of each saved experiment."""
+    """Return the rows, the varied settings, the profiles and the seeds of each saved experiment."""
     lines = {}
     for name in saved_names():
         try:
@@ -82,11 +82,10 @@ def describe_experiments() -> dict[str, str]:
             continue
         rows = [f"table{experiment.table}"] if experiment.table else [cell.id for cell in experiment.cells]
         rows += [*experiment.trained_methods, *experiment.encoders]
-        parts = [
-            ", ".join(map(short_name, rows)),
-            ", ".join(experiment.varied),
-            pluralize(len(experiment.seeds), "seed"),
-        ]
+        setups = []
+        for profile, setup in experiment.origin.setups.items():
+            setups.append(f"{pluralize(setup.seed_count, 'seed')} at {profile}")
+        parts = [", ".join(map(short_name, rows)), ", ".join(experiment.varied), ", ".join(setups)]
         lines[name] = "; ".join(filter(None, parts))
     return lines
 

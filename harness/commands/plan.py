@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 from harness.commands.arguments import add_json, positive_int
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json, print_lines, print_table, text_table
-from harness.config.experiment import format_yaml
+from harness.config.experiment import FINAL_SUFFIX, Experiment, format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
 from harness.planning.estimate import Estimate, count_finished, expected_speeds, format_hours
@@ -42,14 +42,25 @@ def plan(
     """Print the summary and the cost, a breakdown by table if there are several, and any requested details."""
     study = make_study(arguments)
     if yaml:
-        files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
-        print("---\n".join(map(format_yaml, files)), end="")
+        print("---\n".join(format_yaml(_write_as_file(one)) for one in study.experiments), end="")
         return 0
     estimate = study.plan(gpus=gpus, gpu=gpu)
     if json:
         return print_json(describe_estimate(estimate))
     print_plan(study, estimate, runs=runs, details=details)
     return 0
+
+
+def _write_as_file(experiment: Experiment) -> dict[str, Any]:
+    """Return the content of a file that gives the same runs as an experiment and the requested number of seeds."""
+    if experiment.is_packaged:
+        return {"extends": experiment.name}
+    if search := experiment.search:
+        return replace(experiment, search=replace(search, seeds=experiment.seed_count or search.seeds)).to_dict()
+    content = replace(experiment, seeds=experiment.select_seeds(experiment.seed_count)).to_dict()
+    if experiment.name.endswith(FINAL_SUFFIX):  # a file cannot have this name
+        del content["name"]
+    return content
 
 
 def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = False) -> None:

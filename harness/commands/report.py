@@ -28,5 +28,6 @@ def report(pdf: bool, columns: int, **arguments: Any) -> int:
     """Write and print a report."""
     study = make_study(arguments)
     study.save_display()
+    study.mention_other_profiles()
     print_lines(study.report(pdf=pdf, columns=columns).lines)
     return 0

@@ -39,12 +39,13 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
     parser.add_argument("--frozen-config", type=Path, metavar="FOLDER", help="run the config that --submit has saved")
     add_submit_arguments(parser, Submission(check_job, allows_array=True))
-    parser.set_defaults(command=run, command_name=parser.prog.split()[-1])
+    parser.set_defaults(command=run, command_name=parser.prog.split()[-1], command_line="")
 
 
 @unique_notices()
 def run(
     command_name: str,
+    command_line: str,
     debug: bool,
     redo_changed: bool,
     yes: bool,
@@ -63,11 +64,11 @@ def run(
             announce_changed_runs(estimate.plan, study.site, print_line)
         return 0
     if frozen_config is None:
-        return _run_study(_select_study(command_name, arguments), debug, redo_changed, yes)
+        return _run_study(_select_study(command_name, arguments), command_line, debug, redo_changed, yes)
     if any(value for name, value in arguments.items() if name != "profile"):
         raise ConfigError("--frozen-config already has its targets and options", "remove the other arguments")
     with open_job(frozen_config) as saved:
-        return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), debug, redo_changed, yes)
+        return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), "", debug, redo_changed, yes)
 
 
 def _check_listing(runs: bool, dry_run: bool) -> None:
@@ -75,14 +76,14 @@ def _check_listing(runs: bool, dry_run: bool) -> None:
         raise ConfigError("--runs lists the runs of a dry run", "add --dry-run; --seeds N repeats each run")
 
 
-def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
+def _run_study(study: Study, command_line: str, debug: bool, redo_changed: bool, yes: bool) -> int:
     # the code may have changed again since the first start, and the user has not agreed to repeat further runs
     if redo_changed and os.environ.get("SLURM_RESTART_COUNT", "0") != "0":
         print_notice("--redo-changed is ignored because this job was requeued; submit a new job to repeat more runs")
         redo_changed = False
     redo: bool | Callable[[], bool] = partial(_confirm_redo, yes) if redo_changed else False
     try:
-        print_lines(study.run(debug=debug, redo_changed=redo).lines)
+        print_lines(study.run(debug=debug, redo_changed=redo, command=command_line).lines)
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
@@ -97,7 +98,7 @@ def _confirm_redo(yes: bool) -> bool:
 
 @unique_notices()
 def check_job(
-    job: Job, words: list[str], /, command_name: str, redo_changed: bool, yes: bool, **arguments: Any
+    job: Job, words: list[str], /, command_name: str, command_line: str, redo_changed: bool, yes: bool, **arguments: Any
 ) -> JobCommand | None:
     """Validate a job before submission and print its cost. If all runs have finished, print the tables instead.
 
@@ -122,15 +123,13 @@ def check_job(
         command = ["run", "--frozen-config", str(study.site.home / JOBS_FOLDER / "DATE-TIME")]
         return JobCommand(command, needs_gpus=estimate.needs_gpus)
     estimate = study.check(**job.gpus)
-    while not study.reserve_names():
-        estimate = study.check(**job.gpus)
     with ExitStack() as undo:
         if redo_changed:
             retired = retire_changed_runs(estimate.plan, study.site, print_line, partial(_confirm_redo, yes))
             undo.callback(restore_runs, study.site.runs, retired)
             estimate = study.check(**job.gpus)
         if not (estimate.todo or estimate.later_runs):
-            _print_finished_study(study)
+            _print_finished_study(study, command_line)
             return None
         print_plan(study, _spread_over_array(estimate, job), runs=False)
         folder = write_job(study.selection, study.site.home)
@@ -138,7 +137,7 @@ def check_job(
 
         def save(number: str) -> None:
             record_submission(folder, number)
-            study.save(estimate.plan)
+            study.record_job(estimate.plan, command_line, folder.name)
 
         return JobCommand(
             ["run", "--frozen-config", str(folder)],
@@ -148,10 +147,10 @@ def check_job(
         )
 
 
-def _print_finished_study(study: Study) -> None:
+def _print_finished_study(study: Study, command_line: str) -> None:
     """Print the tables of a study without missing runs; raise ConfigError if they are incomplete nevertheless."""
     try:
-        print_lines(study.run().lines)
+        print_lines(study.run(command=command_line).lines)
     except RunsFailedError as error:
         print_lines(error.report.lines)
         raise ConfigError(f"no job was submitted, because no run can complete the tables: {error}") from None

@@ -1,7 +1,8 @@
-"""`harness status`: show the progress of the runs."""
+"""`harness status`: list the recent experiments, or show the progress of the runs of one."""
 
 from __future__ import annotations
 
+import time
 from argparse import ArgumentParser
 from dataclasses import asdict
 from typing import Any
@@ -16,8 +17,12 @@ from harness.launch.progress import RunSnapshot, count_runs
 from harness.planning.plan import run_title
 from harness.planning.site import Site, read_site
 from harness.study.job import JOBS_FOLDER, list_queued_jobs
+from harness.study.overview import describe_experiments
 from harness.tracking.attempts import attempt_seems_over
+from harness.tracking.history import HistoryEntry, is_running, read_history
 from harness.tracking.run_index import name_indexed_runs
+
+RECENT_EXPERIMENTS = 15
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -28,17 +33,23 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 @postpone_home()
 def status(json: bool, **arguments: Any) -> int:
-    """Print the progress of the requested runs, or by default of all active runs, whichever process started them."""
+    """Print the progress of the requested runs, or by default the recent experiments and all active runs."""
     if not (has_target(arguments) or arguments["cell"] or json):
-        print_running(read_site())
+        print_overview(read_site())
         return 0
-    snapshots = make_study(arguments).status()
+    study = make_study(arguments)
+    snapshots = study.status()
+    study.mention_other_profiles()
     if json:
         return print_json([_snapshot_json(snapshot) for snapshot in snapshots])
+    names = {experiment.name for experiment in study.selection.request.experiments}
+    entries = [one for one in read_history(study.site.home) if one.name in names and one.profile == study.profile]
+    for command in dict.fromkeys(command for entry in entries for command in entry.commands):
+        print_line(f"command: {command}")
     for snapshot in snapshots:
         print_line(f"{snapshot.status:12} {snapshot.fraction_done:4.0%}  {snapshot.describe()}")
     statuses = [snapshot.status for snapshot in snapshots]
-    print_line(count_runs(statuses))
+    print_line(f"{count_runs(statuses)} with the {study.profile} profile")
     if "running" not in statuses and any(snapshot.run.is_missing for snapshot in snapshots):
         _advise_resubmission(read_site())
     return 0
@@ -62,17 +73,37 @@ def _snapshot_json(snapshot: RunSnapshot) -> dict[str, Any]:
     }
 
 
-def print_running(site: Site) -> None:
-    """Print a row for each active run, across all experiments and profiles."""
+def print_overview(site: Site) -> None:
+    """Print a line for each recent experiment and for each active run, across all profiles."""
     keys = site.runs.keys()
-    if not keys:
+    history = read_history(site.home)
+    if not (keys or history):
         print_line(f"nothing has been run in {site.home} yet; start with `harness run table5b`")
         return
-    running = [key for key in keys if not attempt_seems_over(site.runs.attempt_folder(key))]
-    if not running:
-        print_line("nothing is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
+    if history:
+        _print_experiments(history, site)
+    if running := [key for key in keys if not attempt_seems_over(site.runs.attempt_folder(key))]:
+        _print_runs(running, site)
+    else:
+        print_line("no run is active; `harness status NAME` lists the runs and the command of an experiment")
         _advise_resubmission(site)
-        return
+
+
+def _print_experiments(history: list[HistoryEntry], site: Site) -> None:
+    older = history[RECENT_EXPERIMENTS:]
+    shown = history[:RECENT_EXPERIMENTS] + [entry for entry in older if is_running(site.home, entry)]
+    table = text_table(["experiment", "profile", "started", "state"], ["finished runs"])
+    for one in describe_experiments(shown, site):
+        started = time.strftime("%Y-%m-%d %H:%M", time.localtime(one.entry.unix_s))
+        texts = map(escape_controls, (one.entry.name, one.entry.profile))
+        table.add_row(*texts, started, one.state, f"{one.finished} of {one.runs}")
+    print_table(table)
+    if len(shown) < len(history):
+        print_line(f"and {len(history) - len(shown)} older; `harness list experiments` lists all saved experiments")
+    print_line("")
+
+
+def _print_runs(running: list[str], site: Site) -> None:
     names = name_indexed_runs(site.home)
     table = text_table(["running", "cell and seed", "profile", "key"], ["done", "loss"])
     for key, record in site.runs.read_all(running, print_notice).items():

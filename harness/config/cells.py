@@ -332,7 +332,7 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
         overrides[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
     elif experiment.data and _EVALUATION_DATASET not in cell.changes:
         overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
-    for name, value in replace_bfloat16(experiment.set).items():
+    for name, value in replace_bfloat16(experiment.set, experiment.precision).items():
         overrides[name] = Stated(value, experiment.where(f"set.{name}"))
     if VIEWS in overrides:
         cell = replace(cell, preset=None)
@@ -377,7 +377,7 @@ def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
     combinations = []
     for values in itertools.product(*grid.values()):
         of_grid = dict(zip(grid, values, strict=True))
-        combinations += [replace_bfloat16(of_grid | one) for one in listed]
+        combinations += [replace_bfloat16(of_grid | one, experiment.precision) for one in listed]
     return combinations
 
 

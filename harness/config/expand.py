@@ -95,7 +95,8 @@ def expand_table(
     table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
 ) -> ExpandedTable:
     """Look up a built-in table or a saved experiment by name, and return its runs."""
-    return expand_experiment(replace(find_experiment(table), seed_count=seeds), profile, cell, also)
+    experiment = replace(find_experiment(table), seed_count=seeds)
+    return expand_experiment(experiment.with_setup(profile), profile, cell, also)
 
 
 def declared_cell_ids(table: str) -> tuple[str, ...]:

@@ -26,8 +26,10 @@ from harness.config.names import (
     is_file_name,
     map_values,
     read_experiment_file,
+    read_user_file,
     short_name,
 )
+from harness.config.saved_state import Setup, hash_settings, read_state
 from harness.config.search import SearchConfig, list_trials
 from harness.config.setting_names import EVALUATION_PREFIX, NameResolver, Scope
 from harness.config.site_settings import experiments_folder
@@ -52,8 +54,7 @@ DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the prop
 # written to the file of an experiment in which options have replaced values of its cells, which is otherwise refused
 OVERRIDES_CELLS = "overrides_cells"
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
-# these keys affect neither run keys nor the experiment's name
-DISPLAY_KEYS = ("baseline", "differences", "plus_minus", "matrix", "wide", "snapshot_every")
+FINAL_SUFFIX = ".best"  # follows the name of a search in the name of its final table
 # maps a recipe's path to {encoder reference: name of the imported encoder}
 Imports = dict[str, dict[str, str]]
 MAX_SEEDS = 1000  # more is almost certainly a typo
@@ -101,7 +102,9 @@ class Origin:
         imports: the encoders that the user's recipes name, once they have been imported.
         words: what the user has called each setting, such as `tau` for `objective.tau_base`.
         command: a hash of the target and the options that define the experiment.
-        short_name: the default name without a suffix; empty if the user has named the experiment.
+        default_name: the name that the command gives its experiment; empty if the user has named the experiment.
+        has_chosen_seeds: whether the command states the number of seeds.
+        setups: how a saved experiment has run with each profile; the most recent is last.
 
     """
 
@@ -111,7 +114,9 @@ class Origin:
     imports: Imports = field(default_factory=dict)
     words: dict[str, str] = field(default_factory=dict)
     command: str = ""
-    short_name: str = ""
+    default_name: str = ""
+    has_chosen_seeds: bool = False
+    setups: dict[str, Setup] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -143,7 +148,8 @@ class Experiment:
             A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
         custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
         custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
-        seed_count: the number of seeds that the current command requests; not saved.
+        seed_count: the number of seeds to run; for a search, of its final table. None for the default.
+        precision: what replaces bfloat16 unless HARNESS_PRECISION is set. Like `seed_count`, it is not in the file.
         display, origin: how the results are shown, and where the experiment came from.
 
     """
@@ -170,6 +176,7 @@ class Experiment:
     custom_needs_method: bool = False
     custom_fixed: tuple[str, ...] = ()
     seed_count: int | None = field(default=None, compare=False)
+    precision: str = field(default="bfloat16", compare=False)
     display: Display = field(default_factory=Display)
     origin: Origin = field(default_factory=Origin, compare=False, repr=False)
 
@@ -238,11 +245,33 @@ class Experiment:
         for setting in self.search.over:
             paired[setting] = [trial[setting] for trial in trials]
         origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
-        pointer = f"The test result of each method's best trial is in the table {name_best(self.name)}."
+        pointer = f"The test result of each method's best trial is in the table {self.name}{FINAL_SUFFIX}."
         # the other evaluations are run only for the best trials
-        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired)
+        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired, seed_count=None)
         sweep = sweep.with_display(test="none", legend=(*self.display.legend, pointer))
-        return sweep.with_origin(places=self.origin.places | origins)
+        return sweep.with_origin(places=self.origin.places | origins, has_chosen_seeds=False)
+
+    def with_setup(self, profile: str) -> Experiment:
+        """Return a saved experiment with the precision, seeds and caption that it had with a profile.
+
+        With a new profile, it keeps its most recent precision and any added seeds, but not its caption.
+        """
+        setups = self.origin.setups
+        if not setups:
+            return self
+        setup = setups.get(profile) or list(setups.values())[-1]
+        is_own = profile in setups or self.values == "recipe"
+        declared = self.search.seeds if self.search else len(self.seeds)
+        count = setup.seed_count if is_own or setup.seed_count > declared else None
+        recalled = replace(self, precision=setup.precision, seed_count=self.seed_count or count)
+        if not is_own or self.display.caption or "caption" in self.origin.places:
+            return recalled
+        return recalled.with_display(caption=setup.caption)
+
+    def without_captions(self) -> Experiment:
+        setups = {profile: replace(setup, caption="") for profile, setup in self.origin.setups.items()}
+        places = {key: place for key, place in self.origin.places.items() if key != "caption"}
+        return self.with_display(caption="").with_origin(setups=setups, places=places)
 
     def with_display(self, **changes: Any) -> Experiment:
         return replace(self, display=replace(self.display, **changes))
@@ -299,6 +328,7 @@ class Experiment:
         """Merge the keys of a file into the experiment: append rows and notes, and update mappings.
 
         A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
+        A caption is not inherited by other runs than those that it describes.
         """
         located = self.with_origin(places={**self.origin.places, **origins})  # so that errors name the changed lines
         known = self.list_keys()
@@ -326,7 +356,11 @@ class Experiment:
 
         earlier = kept.list_keys()
         merged = kept.with_keys({key: _merge_values(key, earlier[key], parsed[key]) for key in changes})
-        return merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
+        merged = merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
+        may_inherit = "caption" not in changes and (self.display.caption or self.origin.setups)
+        if may_inherit and hash_settings(merged.list_keys()) != hash_settings(known):
+            return merged.without_captions()
+        return merged
 
     def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
         """Return the experiment without the settings that now belong to other sections, such as `grid`."""
@@ -493,6 +527,8 @@ def _check_texts(experiment: Experiment) -> None:
 def check_experiment_name(experiment: Experiment) -> None:
     """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
     name = experiment.name
+    if name.endswith(FINAL_SUFFIX):
+        raise experiment.error("name", f"only the final table of a search ends in {FINAL_SUFFIX}; choose another name")
     if not is_valid_name(name):
         raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
     if is_reserved_name(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
@@ -646,9 +682,20 @@ def read_saved(name: str) -> Experiment | None:
         return None
     remember_datasets(read_saved_datasets(name))
     try:
-        return replace(read_experiment(file), name=name).with_origin(was_saved=True)
+        experiment = replace(read_experiment(file), name=name)
     except ConfigError as error:
         raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
+    state = read_state(name)
+    recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
+    if state.settings == hash_settings(read_user_file(str(file)).data):
+        return recalled
+    return replace(recalled.without_captions(), display=experiment.display)  # the settings were edited by hand
+
+
+def recall_command(experiment: Experiment) -> Experiment:
+    """Return a saved experiment with the hash of the command that created it, and with that command's words."""
+    state = read_state(experiment.name)
+    return experiment.with_origin(command=state.command, words=experiment.origin.words | state.words)
 
 
 def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
@@ -666,9 +713,9 @@ def saved_names() -> list[str]:
     return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
 
 
-def name_best(search: str) -> str:
-    """Return the name of the experiment that tests the best trials of a search."""
-    return f"{search[: MAX_NAME_LENGTH - 5]}-best"
+def name_owner(table: str) -> str:
+    """Return the name of the experiment that a table belongs to, which differs only for a search's final table."""
+    return table.removesuffix(FINAL_SUFFIX)
 
 
 def table_ids() -> list[str]:

@@ -20,6 +20,7 @@ from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root, display_path, output_root
 from harness.specs.datasets import find_dataset
 
+DEFAULT_PROFILE = "laptop"
 PAPER_PROFILE = "imagenet"  # the profile that scales nothing down
 # the kinds of files in experiments/, which are also the names of their folders
 FileKind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]

@@ -9,12 +9,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
-from harness.config.default_names import INCIDENTAL_KEYS, identify_command, name_briefly
+from harness.config.default_names import INCIDENTAL_KEYS, sign_command
 from harness.config.encoders import count_finished_seeds
 from harness.config.experiment import (
     CUSTOM_DATA_EVALUATION,
     DEFAULT_EVALUATION,
-    DISPLAY_KEYS,
     Experiment,
     check_experiment,
     check_experiment_name,
@@ -130,8 +129,7 @@ class Command:
 
     def sign(self, target: Experiment) -> Experiment:
         """Return a target that records this command, from which its default name is derived."""
-        command = identify_command(target, self.changes)
-        return target.with_origin(command=command, words=target.origin.words | self.words)
+        return sign_command(target, self.changes).with_origin(words=target.origin.words | self.words)
 
 
 def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]) -> Command:
@@ -166,7 +164,7 @@ def _require_lists(word: str, values: Any, where: str) -> None:
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
     """Apply the result of `parse_options` to a target. Only a saved experiment keeps its name when modified."""
     changes = dict(changes)
-    count = changes.pop("seeds", target.seed_count)
+    count = changes.pop("seeds", None)
     first_seed = changes.pop("first_seed", None)
     origins = _name_options(changes)
     if first_seed is not None:
@@ -182,31 +180,31 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     experiment = target.extend(changes, origins)
     labels = experiment.display.labels
     experiment = experiment.with_display(labels={name: text for name, text in labels.items() if text})
-    if "encoders" in changes and count is None and first_seed is None:
+    if count is not None:
+        experiment.select_seeds(count)  # validates the count
+        experiment = replace(experiment, seed_count=count).with_origin(has_chosen_seeds=True)
+    if "encoders" in changes and first_seed is None:
         experiment = use_finished_seeds(experiment)
-    if search := experiment.search:
-        parse_search_space(search.over)
-        experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
-    elif experiment.table:
-        experiment = replace(experiment, seed_count=count)
-    else:  # additional seeds are saved with a custom experiment; fewer seeds apply only to this command
-        seeds = max(experiment.seeds, experiment.select_seeds(count), key=len)
-        experiment = replace(experiment, seeds=seeds, seed_count=count)
-    if changes.keys() - DISPLAY_KEYS or not target.name:
-        check_experiment(experiment)
+    if experiment.search:
+        parse_search_space(experiment.search.over)
+    if changes or not target.name:
         experiment = _name_experiment(target, experiment, changes)
-        check_experiment_name(experiment)
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
 
 
 def _name_experiment(target: Experiment, changed: Experiment, changes: Mapping[str, Any]) -> Experiment:
+    """Validate a modified target, and give it the name of its command unless its runs are unchanged."""
+    if target.has_runs or not target.table:  # a table of settings has no runs
+        check_experiment(changed)
+    is_same = changes.keys() <= set(INCIDENTAL_KEYS)
     if changes.get("name"):
-        return changed.with_origin(short_name="")
-    is_same = target.origin.was_saved or changes.keys() <= set(INCIDENTAL_KEYS)
-    if is_same and target.name and not target.is_packaged:
+        changed = changed.with_origin(default_name="")
+    elif target.is_packaged and is_same and "seeds" not in changes:
         return changed
-    name = name_briefly(target, changed)
-    return replace(changed, name=name).with_origin(short_name=name)
+    elif target.is_packaged or not (target.origin.was_saved or (is_same and target.name)):
+        changed = replace(changed, name=changed.origin.default_name)
+    check_experiment_name(changed)
+    return changed
 
 
 def use_finished_seeds(experiment: Experiment) -> Experiment:

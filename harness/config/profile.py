@@ -231,15 +231,15 @@ def _find_mistake(rule: Rule, name: str) -> str:
     return ""
 
 
-def choose_precision() -> str:
+def choose_precision(saved: str) -> str:
     """Return the precision that replaces bfloat16; runs that need more bits keep their precision."""
-    chosen = os.environ.get(PRECISION_VARIABLE) or "bfloat16"  # `make` passes an empty string for unset variables
+    chosen = os.environ.get(PRECISION_VARIABLE) or saved  # `make` passes an empty string for unset variables
     if chosen not in SELECTABLE_PRECISIONS:
         raise ConfigError(f"{PRECISION_VARIABLE}={chosen}: must be one of {', '.join(SELECTABLE_PRECISIONS)}")
     return chosen
 
 
-def replace_bfloat16(overrides: Mapping[str, Any]) -> dict[str, Any]:
+def replace_bfloat16(overrides: Mapping[str, Any], saved: str) -> dict[str, Any]:
     """Return overrides with the precision that the runs really use, so that no label names another."""
     names = [name for name in ("precision", f"{EVALUATION_PREFIX}precision") if overrides.get(name) == "bfloat16"]
-    return {**overrides, **{name: choose_precision() for name in names}}
+    return {**overrides, **{name: choose_precision(saved) for name in names}}

@@ -96,6 +96,7 @@ class Resolver:
     def __init__(self, experiment: Experiment, profile: Profile) -> None:
         self.profile = profile
         self._reader = StackReader(experiment)
+        self._precision = choose_precision(experiment.precision)
         self._runs: dict[str, ResolvedRun] = {}
 
     def resolve(self, cell: DeclaredCell) -> ResolvedCell:
@@ -147,7 +148,7 @@ class Resolver:
             stack = self._reader.stack_pretraining(cell)
             # Literal values may be valid only at the profile's scale, and an untrained cell lacks the values of a grid.
             is_complete = not (cell.untrained or (profile is _PAPER_SCALE and stack.literal))
-            self._runs[key] = _build_pretraining(_fold(stack, profile, imposed), cell, is_complete)
+            self._runs[key] = _build_pretraining(_fold(stack, profile, imposed), cell, self._precision, is_complete)
         return self._runs[key]
 
     def _resolve_evaluation(
@@ -160,7 +161,7 @@ class Resolver:
         if key not in self._runs:
             stack = self._reader.stack_evaluation(cell, of_encoder)
             is_complete = not (profile is _PAPER_SCALE and stack.literal)
-            self._runs[key] = _build_evaluation(_fold(stack, profile), image_size, style, is_complete)
+            self._runs[key] = _build_evaluation(_fold(stack, profile), image_size, style, self._precision, is_complete)
         return self._runs[key]
 
 
@@ -194,7 +195,7 @@ def _drop_literal(layer: Layer) -> Layer:
     return {name: one for name, one in layer.items() if not one.is_literal}
 
 
-def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) -> ResolvedRun:
+def _build_pretraining(folded: Folded, cell: DeclaredCell, precision: str, is_complete: bool) -> ResolvedRun:
     """Return the spec with seed 0. Unless `is_complete`, its training settings may contradict each other."""
     stack = folded.stack
     named = {name: one for name, one in stack.asked.items() if one.is_literal or name in stack.of_cell}
@@ -206,7 +207,7 @@ def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) ->
         for name, default in (cell.method.settings if cell.method else {}).items():
             key = f"{METHOD_SETTINGS_KEY}.{name}"
             values[key] = from_dict(type(default), values[key], key)
-        raw = _convert(PretrainSpec, values, {"kind": "pretrain", "seed": 0})
+        raw = _convert(PretrainSpec, values, {"kind": "pretrain", "seed": 0}, precision)
         spec = canonical = raw.canonical()
         if is_complete:
             check_pretrain(spec)
@@ -225,7 +226,9 @@ def _build_pretraining(folded: Folded, cell: DeclaredCell, is_complete: bool) ->
     return ResolvedRun(raw, canonical, spec, folded)
 
 
-def _build_evaluation(folded: Folded, image_size: int, style: ViewStyle, is_complete: bool) -> ResolvedRun:
+def _build_evaluation(
+    folded: Folded, image_size: int, style: ViewStyle, precision: str, is_complete: bool
+) -> ResolvedRun:
     """Return an evaluation for an encoder that was trained with this image size and augmentation style."""
     config_class = find_spec_class(folded.stack.kind)
     of_style = {f"data.{name}": value for name, value in asdict(style).items()}
@@ -239,7 +242,7 @@ def _build_evaluation(folded: Folded, image_size: int, style: ViewStyle, is_comp
     declared = {setting.name for setting in fields(config_class)}
     placeholders = {name: value for name, value in {"seed": 0, "subject": ""}.items() if name in declared}
     with _locate_mistakes(folded):
-        raw = _convert(config_class, values, placeholders)
+        raw = _convert(config_class, values, placeholders, precision)
         if is_complete:
             raw.check()
         _check_evaluation_name(raw.evaluation)
@@ -253,11 +256,11 @@ def _list_choices(config_class: type) -> list[str]:
     return [setting.name for setting in fields(config_class) if has_list_type(config_class, setting.name)]
 
 
-def _convert(cls: type, stated: Mapping[str, Any], determined: Mapping[str, Any]) -> Any:
+def _convert(cls: type, stated: Mapping[str, Any], determined: Mapping[str, Any], precision: str) -> Any:
     """Convert flat values to a spec. No file may state the values `determined`, or the properties of the dataset."""
     values = list_defaults(cls) | {name: stated[name] for name in stated if not (name in VIEWS_KEYS and stated[name])}
     if values.get("precision") == "bfloat16":
-        values["precision"] = choose_precision()
+        values["precision"] = precision
     if DATASET in values:
         dataset = str(values[DATASET])
         try:  # looking up the folder for every spec would make planning 10 % slower

@@ -9,42 +9,50 @@ import hashlib
 import json
 import os
 import time
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.default_names import WRITE_REMEDY, hold_name, write_owner
+from harness.config.default_names import refuse_taken_name
+from harness.config.display import DISPLAY_OPTIONS
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
     DATASETS_FILE,
-    DISPLAY_KEYS,
     Experiment,
     Imports,
     find_saved_file,
     format_yaml,
-    name_best,
+    name_owner,
     read_experiment,
     read_saved,
 )
-from harness.config.names import EXPERIMENT_FILE, locate_files, map_files, profile_names, read_user_file
+from harness.config.names import (
+    EXPERIMENT_FILE,
+    is_in_our_files,
+    locate_files,
+    map_files,
+    profile_names,
+    read_user_file,
+)
+from harness.config.profile import choose_precision
+from harness.config.saved_state import STATE_FILE, SavedState, Setup, hash_settings, read_state
 from harness.config.setting_files import map_encoders
 from harness.config.site_settings import experiments_folder
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, shared_path_exists, write_user_file
 from harness.core.from_dict import from_dict
+from harness.core.lease import hold_lease
 from harness.core.paths import display_path
 from harness.core.text import join_words, print_notice
 from harness.specs.datasets import dataset_facts
 
 REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do not depend on the profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
-SAVED_FILE = "saved.json"  # in the same folder; maps the hash of the definition to the time when it was saved
-_WORDING_KEYS = {"labels", "caption", "legend", "notes", "test", *DISPLAY_KEYS}  # they change no run
-# `report` saves these options, but not `--test`, so that looking at all test results once does not reveal them for good
-_REPORT_KEYS = ("caption", "baseline", "differences", "plus_minus", "matrix", "wide")
+_WRITE_REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
+_WORDING_KEYS = {"legend", "notes", "snapshot_every", *DISPLAY_OPTIONS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 
 
@@ -120,31 +128,31 @@ def experiment_folder(experiment: Experiment, variant: str) -> Path:
     return experiments_folder() / experiment.name / (REPORT_FOLDER if ignores_profile else variant)
 
 
+def _write_out(experiment: Experiment, copies: FileCopies | None = None) -> dict[str, Any]:
+    """Return the content of a saved experiment's file. The caption is not in it, because it belongs to a profile."""
+    copies = copies or FileCopies(experiment.origin.imports)
+    return dict(copies.add_files(experiment.with_display(caption="").to_dict()))
+
+
 def list_changes(experiment: Experiment) -> list[str] | None:
     """Return the keys in which an experiment differs from its saved definition, or None if it was never saved."""
     file = find_saved_file(experiment.name)
     if file is None:
         return None
-    now = FileCopies(experiment.origin.imports).add_files(experiment.to_dict())
+    now = _write_out(experiment)
     try:
         # the user may have spelled out defaults, or copied the folder
-        before = FileCopies().add_files(replace(read_experiment(file), name=experiment.name).to_dict())
+        before = _write_out(replace(read_experiment(file), name=experiment.name))
     except ConfigError:  # a damaged definition is replaced like any other
         return list(now)
     return [key for key in now | before if now.get(key) != before.get(key)]
 
 
 def read_saving_time(name: str) -> float | None:
-    """Return the Unix time at which an experiment's current definition was saved.
-
-    Return None if there is no definition, or if it was edited by hand.
-    """
-    folder = experiments_folder() / name
-    try:
-        times = from_dict(dict[str, float], json.loads(read_file(folder / SAVED_FILE)))
-        return times.get(_hash_file(folder / EXPERIMENT_FILE))
-    except (FileNotFoundError, RecursionError, ValueError):
-        return None
+    """Return the Unix time at which an experiment's definition was saved; None if it is missing or edited by hand."""
+    state = read_state(name)
+    file = find_saved_file(name)
+    return state.unix_s if file and _hash_file(file) == state.definition else None
 
 
 def is_superseded(experiment: Experiment) -> bool:
@@ -160,81 +168,168 @@ def list_own_texts(experiment: Experiment) -> list[str]:
     """
     texts = {key: text for key, text in experiment.display.texts.items() if text}
     saved: Collection[str] = ()
-    if texts and (file := find_saved_file(experiment.name)):
+    name = name_owner(experiment.name)
+    if texts and (file := find_saved_file(name)):
+        captions = [setup.caption for setup in read_state(name).setups.values()]
         with suppress(ConfigError):  # trust nothing in a damaged definition
-            saved = read_experiment(file).display.texts.values()
+            saved = [*read_experiment(file).display.texts.values(), *captions]
     return [text for key, text in texts.items() if text in saved or experiment.origin.places.get(key) in _TEXT_OPTIONS]
 
 
 def describe_saving(experiment: Experiment) -> str:
     """Describe whether saving creates, changes or continues an experiment."""
     changes = list_changes(experiment)
-    if changes is not None:
-        return f"replaces its saved {join_words(changes)}" if changes else "continued"
-    short = experiment.origin.short_name
-    return "new" if short in ("", experiment.name) else f"new; {short} was used for other options"
+    if changes is None:
+        return "new"
+    return f"replaces its saved {join_words(changes)}" if changes else "continued"
 
 
 def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
-    """Save an experiment's definition, copies of its files, and the properties of its custom datasets.
+    """Save an experiment that is about to run, with copies of its files, and with the profile, precision and seeds.
 
     Return the backup of the previous definition, or None if no definition was replaced.
     """
-    folder = experiments_folder() / experiment.name
-    copies = FileCopies(experiment.origin.imports)
-    definition = format_yaml(copies.add_files(experiment.to_dict())).encode()
-    with hold_name(experiment.name):
-        earlier = _keep_earlier_definition(folder) if list_changes(experiment) else None
-        if experiment.search and is_superseded(experiment):
-            _withdraw_winners(experiments_folder() / name_best(experiment.name))
-        copies.originals |= _list_own_files(experiment)
-        if experiment.origin.command:  # otherwise, the saved definition is only being updated
-            write_owner(experiment)
-        copies.write(folder)
-        _write_datasets(folder, expansion)
-        _write_definition(folder, definition)
-    return earlier
+    with _hold_name(experiment.name):
+        refuse_taken_name(experiment)
+        return _write_experiment(experiment, expansion, _update_setups(experiment, expansion))
+
+
+def _update_setups(experiment: Experiment, expansion: ExpandedTable) -> dict[str, Setup]:
+    """Return the setups that still describe an experiment, followed by the setup of this command."""
+    state = read_state(experiment.name)
+    setups = dict(state.setups)
+    count = (experiment.seed_count or experiment.search.seeds) if experiment.search else len(expansion.seeds)
+    if setups and expansion.ignores_profile:  # all profiles give the same runs, so only one setup is kept
+        setups = {expansion.profile: setups.popitem()[1]}
+    earlier = setups.pop(expansion.profile, None)
+    if state.settings == hash_settings(_write_out(experiment)):
+        count = max(count, earlier.seed_count if earlier else 0)  # fewer seeds apply only to one command
+    else:
+        for caption in {setup.caption for setup in state.setups.values()} - {"", experiment.display.caption}:
+            print_notice(f"{experiment.name} has other settings now, so it loses the caption '{caption}'")
+        is_extended = experiment.origin.was_saved and experiment.origin.command == state.command
+        setups = {profile: replace(setup, caption="") for profile, setup in setups.items() if is_extended}
+    precision = choose_precision(experiment.precision)
+    return setups | {expansion.profile: Setup(precision, count, experiment.display.caption)}
+
+
+def inherit_display(experiment: Experiment, profile: str) -> Experiment:
+    """Give a repeated command the display options that were saved with its experiment, unless it states them itself."""
+    state = read_state(experiment.name)
+    if experiment.origin.was_saved or not state.command or state.command != experiment.origin.command:
+        return experiment
+    try:
+        saved = read_saved(experiment.name)
+    except ConfigError:  # repeating the command repairs a damaged definition
+        saved = None
+    if saved is None:
+        return experiment
+    stated = {key for key, place in experiment.origin.places.items() if not is_in_our_files(place)}
+    keys = set(state.display_options) - stated
+    if state.settings != hash_settings(_write_out(experiment)):
+        keys.discard("caption")
+    inherited = _copy_display(saved.with_setup(profile), experiment, keys)
+    return inherited.with_origin(places=experiment.origin.places | {key: saved.where(key) for key in keys})
 
 
 def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> list[str]:
-    """Add the labels, caption and layout from a command's options to the saved experiment; return the changed keys.
+    """Add the labels, caption and layout from a report's options to the saved experiment; return the changed keys.
 
     Nothing is saved if no experiment with the same cells has been saved under this name. Text from a file is never
     saved here, because saving makes its LaTeX trusted.
     """
-    options = {key for key, place in experiment.origin.places.items() if place.startswith("--")}
-    if options.isdisjoint(("labels", *_REPORT_KEYS)):
+    keys = set(_list_display_options(experiment))
+    keys.discard("test")  # looking at all test results once must not reveal them for good
+    if not (keys and find_saved_file(experiment.name)):
         return []
-    saved = read_saved(experiment.name)
-    if saved is None or is_superseded(replace(experiment, seeds=saved.seeds)):
-        return []
-    display = experiment.display
-    labels = {name: text for name, text in saved.display.labels.items() if f"labels.{name}" not in options}
-    labels |= {name: text for name, text in display.labels.items() if f"labels.{name}" in options}
-    updated = saved.with_display(
-        labels=labels, **{key: getattr(display, key) for key in _REPORT_KEYS if key in options}
-    )
-    changes = list_changes(updated) or []
-    if changes:
-        save_experiment(updated, expansion)
+    with _hold_name(experiment.name):
+        saved = read_saved(experiment.name)
+        if saved is None or is_superseded(replace(experiment, seeds=saved.seeds)):
+            return []
+        updated = _copy_display(experiment, saved, keys)
+        updated = updated.with_origin(places={key: experiment.where(key) for key in keys})
+        changes = list_changes(updated) or []
+        setups = dict(saved.origin.setups)
+        for profile, setup in setups.items():
+            is_shown = profile == expansion.profile or expansion.ignores_profile
+            if is_shown and "caption" in keys and setup.caption != updated.display.caption:
+                setups[profile] = replace(setup, caption=updated.display.caption)
+                changes.append("caption")
+        if changes:
+            _write_experiment(updated, expansion, setups)
     return changes
+
+
+def forget_profile(name: str, profile: str) -> None:
+    """Let a saved experiment forget that it has run with a profile."""
+    if profile not in read_state(name).setups:
+        return
+    with _hold_name(name):
+        state = read_state(name)
+        _write_state(name, replace(state, setups={key: one for key, one in state.setups.items() if key != profile}))
+
+
+def _list_display_options(experiment: Experiment) -> list[str]:
+    """Return the dotted keys of the display that a command's options set, such as `caption` and `labels.byol`."""
+    options = [key for key, place in experiment.origin.places.items() if place.startswith("--") and key != "labels"]
+    return [key for key in options if key.partition(".")[0] in DISPLAY_OPTIONS]
+
+
+def _copy_display(source: Experiment, target: Experiment, keys: Collection[str]) -> Experiment:
+    """Return `target` with these dotted keys of the display of `source`."""
+    labels = {name: text for name, text in target.display.labels.items() if f"labels.{name}" not in keys}
+    labels |= {name: text for name, text in source.display.labels.items() if f"labels.{name}" in keys}
+    others = {key: getattr(source.display, key) for key in DISPLAY_OPTIONS if key in keys}
+    return target.with_display(**others | {"labels": labels})
+
+
+@contextmanager
+def _hold_name(name: str) -> Iterator[None]:
+    """Let one process at a time save an experiment under this name."""
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(hold_lease(experiments_folder() / f".{name}.lease"))
+        except OSError as error:
+            raise ConfigError(f"{experiments_folder()} cannot be written ({error.strerror})", _WRITE_REMEDY) from None
+        yield
+
+
+def _write_experiment(experiment: Experiment, expansion: ExpandedTable, setups: dict[str, Setup]) -> Path | None:
+    """Write the files of an experiment, and return the backup of the definition that it replaces, if any."""
+    folder = experiments_folder() / experiment.name
+    origin = experiment.origin
+    copies = FileCopies(origin.imports)
+    content = _write_out(experiment, copies)
+    definition = format_yaml(content).encode()
+    backup = _keep_earlier_definition(folder) if list_changes(experiment) else None
+    copies.originals |= _list_own_files(experiment)
+    copies.write(folder)
+    _write_datasets(folder, expansion)
+
+    state = read_state(experiment.name)
+    options = state.display_options if state.command == origin.command else ()
+    options = tuple(sorted({*options, *_list_display_options(experiment)}))
+    settings = hash_settings(content)
+    state = replace(
+        state, command=origin.command, words=origin.words, display_options=options, setups=setups, settings=settings
+    )
+    if not _has_content(folder / EXPERIMENT_FILE, definition):
+        state = replace(state, definition=hashlib.sha256(definition).hexdigest(), unix_s=time.time())
+    _write_state(experiment.name, state)  # first, because a definition without a state belongs to no command
+    _write_if_changed(folder / EXPERIMENT_FILE, definition)
+    return backup
+
+
+def _write_state(name: str, state: SavedState) -> None:
+    _write_if_changed(experiments_folder() / name / STATE_FILE, json.dumps(asdict(state), indent=1).encode())
 
 
 def list_saved_files(folder: Path) -> list[Path]:
     """Return the files that saving an experiment may have written, relative to its folder; others are the user's."""
     copies = folder.glob(f"files/{16 * '[0-9a-f]'}/*")
     earlier = [file for file in folder.glob("earlier-*.yaml") if file.stem.removeprefix("earlier-").isdecimal()]
-    names = (EXPERIMENT_FILE, SAVED_FILE, ORIGINALS_FILE, DATASETS_FILE)
+    names = (EXPERIMENT_FILE, STATE_FILE, ORIGINALS_FILE, DATASETS_FILE)
     return [*map(Path, names), *(file.relative_to(folder) for file in (*earlier, *copies))]
-
-
-def _write_definition(folder: Path, definition: bytes) -> None:
-    """Write a changed definition with a timestamp. The file's mtime would not survive copying the folder."""
-    if _has_content(folder / EXPERIMENT_FILE, definition):
-        return
-    times = {hashlib.sha256(definition).hexdigest(): time.time()}
-    write_user_file(folder / SAVED_FILE, json.dumps(times).encode(), WRITE_REMEDY)
-    write_user_file(folder / EXPERIMENT_FILE, definition, WRITE_REMEDY)
 
 
 def _keep_earlier_definition(folder: Path) -> Path:
@@ -243,15 +338,8 @@ def _keep_earlier_definition(folder: Path) -> Path:
     while shared_path_exists(folder / f"earlier-{number}.yaml"):
         number += 1
     file = folder / f"earlier-{number}.yaml"
-    write_user_file(file, read_file(folder / EXPERIMENT_FILE), WRITE_REMEDY)
+    write_user_file(file, read_file(folder / EXPERIMENT_FILE), _WRITE_REMEDY)
     return file
-
-
-def _withdraw_winners(folder: Path) -> None:
-    """Retire the experiment that tests a search's best trials, until the changed search has finished."""
-    if shared_path_exists(folder / EXPERIMENT_FILE):
-        _keep_earlier_definition(folder)
-        (folder / EXPERIMENT_FILE).unlink()
 
 
 def _list_own_files(experiment: Experiment) -> dict[str, Original]:
@@ -301,4 +389,4 @@ def _has_content(file: Path, content: bytes) -> bool:
 
 def _write_if_changed(file: Path, content: bytes) -> None:
     if not _has_content(file, content):
-        write_user_file(file, content, WRITE_REMEDY)
+        write_user_file(file, content, _WRITE_REMEDY)

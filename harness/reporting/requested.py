@@ -1,13 +1,17 @@
-"""Choose which cells and seeds of a paper's table are run and shown by default."""
+"""Choose which cells and seeds of a table are run and shown by default."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from dataclasses import replace
+
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.custom_rows import list_cells_of
-from harness.config.expand import declared_cell_ids
+from harness.config.expand import declared_cell_ids, expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import read_table
 from harness.config.profile import read_profile
+from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 
@@ -45,3 +49,25 @@ def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) 
             break
         count += 1
     return expansion.with_first_seeds(count)
+
+
+def add_finished_seeds(expansion: ExpandedTable, count: int, results: Results, own: Iterable[str]) -> ExpandedTable:
+    """Add the following seeds, up to `count` in all, that have finished for every cell. This never adds work.
+
+    A seed that has finished for only some cells is added to the cells whose evaluation is among the keys `own`.
+    """
+    if count <= len(expansion.seeds):
+        return expansion
+    full = expand_experiment(replace(expansion.experiment, seed_count=count), expansion.profile)
+    candidates = full.with_cells(expansion.cells).replicates
+    further = [one for one in candidates if one.position >= len(expansion.seeds)]
+    unfinished = {one.evaluation_key for one in further if results.seed_state(one) not in FINISHED_STATES}
+    requested = list_requested_cells(expansion)
+    incomplete = [one.position for one in further if one.cell in requested and one.evaluation_key in unfinished]
+    complete = min(incomplete, default=count)
+    single = set(own) - unfinished
+    kept = [one for one in candidates if one.position < complete or one.evaluation_key in single]
+    last = max((one.position for one in kept if one.cell != UNTRAINED_CELL), default=0)
+    if last < len(expansion.seeds):
+        return expansion
+    return replace(expansion, seeds=full.seeds, replicates=tuple(kept)).with_first_seeds(last + 1)

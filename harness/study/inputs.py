@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from harness.config.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
-from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input, read_saved
+from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input, name_owner, read_saved
 from harness.config.names import (
     DATASET_PREFIX,
     IMPORT_PREFIX,
@@ -40,7 +40,9 @@ from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.specs.datasets import find_dataset, is_public
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
+from harness.study.profiles import find_saved_name
 from harness.study.references import (
+    complete_address,
     has_form_of_hub_name,
     names_run,
     recall_python_encoder,
@@ -124,7 +126,7 @@ class Importer:
     def _import_encoder(self, reference: str, executes: bool, *, is_evaluated: bool) -> str:
         if names_run(reference):
             check_encoder_word(reference, Path(), "ENCODER")
-            return refer_to_run(reference, self.profile, every_seed=is_evaluated)
+            return refer_to_run(complete_address(reference), self.profile, every_seed=is_evaluated)
         if Path(reference).suffix == ".py" and not executes and Path(reference).exists():
             self.has_skipped_code = True
             return recall_python_encoder(reference)
@@ -269,15 +271,14 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
                 if described.runs and source not in followed:
                     followed.add(source)
                     _warn_if_runs_changed(described, experiment)
-                    waiting += filter(None, [read_saved(address.partition(":")[0])])
+                    waiting += filter(None, [read_saved(name_owner(address.partition(":")[0]))])
                 elif experiment.origin.was_saved and not described.runs:
                     warn_if_source_changed(name)
 
 
 def warn_of_changed_experiment(reference: str) -> None:
     """Give the warnings of `warn_of_changed_inputs` if a reference names a saved experiment or one of its cells."""
-    address, _ = split_epoch(reference)
-    if names_run(reference) and (experiment := read_saved(address.partition(":")[0])):
+    if names_run(reference) and (experiment := read_saved(find_saved_name(reference))):
         warn_of_changed_inputs([experiment], ())
 
 

@@ -17,10 +17,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from harness.config.cells import BEST_CELL, is_before_training
+from harness.config.default_names import complete_name
 from harness.config.encoders import find_image_size, read_description
-from harness.config.expand import expand_table
+from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import find_experiment, saved_names, table_ids
+from harness.config.experiment import saved_names, table_ids
 from harness.config.names import (
     IMPORT_PREFIX,
     check_encoder_word,
@@ -57,10 +58,12 @@ from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.specs.run_key import run_key
+from harness.study.search import recall_experiment
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
 from harness.tracking.records import FINISHED_STATES, STATE_FILE, RunsFolder, read_spec, snapshot_file
 from harness.tracking.results import Results
+from harness.tracking.run_index import list_seeds, read_index
 from harness.tracking.snapshots import Snapshot, list_snapshots, suggest_training_again
 
 if TYPE_CHECKING:
@@ -94,27 +97,31 @@ def address_with_seed(address: str, seed: int | None, profile: str) -> str:
 def resolve_cell(address: str, profile: str) -> ExpandedTable:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
-    name = table.removeprefix("table")
-    known_names = table_ids() + [saved.removeprefix("table") for saved in saved_names()]
+    saved = complete_name(table)
+    name = saved or table.removeprefix("table")
     if len(rest) not in (1, 2) or not all(rest):
         raise ConfigError(f"'{address}': name a run by its key, or by table and cell, such as table5b:byol")
-    if name not in (*known_names, *table_layout_ids()):
+    if not saved and name not in table_layout_ids():
+        known_names = table_ids() + [one.removeprefix("table") for one in saved_names()]
         raise ConfigError(unknown_name_message(name, known_names, "table"))
-    if name not in known_names:
+    if not saved and name not in table_ids():
         raise ConfigError(f"no runs are declared for table {name}; its numbers come from the paper or from datasets")
+    experiment = recall_experiment(name, profile)
     cell = rest[0]
-    if cell == BEST_CELL or find_experiment(name).varied:
-        whole = expand_table(name, profile)
+    if cell == BEST_CELL or experiment.varied:
+        whole = expand_experiment(experiment, profile)
         rows = {one.row for one in whole.declared.values()}
         if cell not in whole.cells and (cell == BEST_CELL or cell in rows):
             results = Results(read_site().runs)
             cell = find_best_cell(limit_seeds(whole, results), cell, results)
     if len(rest) == 1:
-        return expand_table(name, profile, cell=cell)
+        # a table of the papers is not saved, so only its index knows the seeds that the user has added
+        index = read_index(read_site().home, profile, experiment.name) if experiment.is_packaged else {}
+        return expand_experiment(experiment, profile, cell=cell, also=list_seeds(index))
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
-    expansion = expand_table(name, profile, cell=cell, also=(seed,))
+    expansion = expand_experiment(experiment, profile, cell=cell, also=(seed,))
     replicates = tuple(replicate for replicate in expansion.replicates if replicate.seed == seed)
     if not replicates:
         known = ", ".join(str(replicate.seed) for replicate in expansion.replicates)
@@ -257,7 +264,7 @@ def _is_named_after_experiment(name: str) -> bool:
 def _has_form_of_run(reference: str) -> bool:
     address, _ = split_epoch(reference)
     is_cell = ":" in address and "/" not in address
-    return is_cell or address in saved_names() or bool(_RUN_KEY.fullmatch(address))
+    return is_cell or bool(complete_name(address)) or bool(_RUN_KEY.fullmatch(address))
 
 
 def find_named_run(reference: str, profile: str) -> str:
@@ -278,9 +285,12 @@ def locate_weights(key: str, runs: RunsFolder) -> tuple[str, int]:
 
 def name_cell(sweep: str, profile: str) -> str:
     """Return the address of the only encoder that an experiment trains, and any other address unchanged."""
-    if sweep not in saved_names():
+    name = complete_name(sweep)
+    if not name:
         return sweep
-    replicates = [one for one in expand_table(sweep, profile).replicates if not is_before_training(one.cell)]
+    sweep = name
+    expansion = expand_experiment(recall_experiment(sweep, profile), profile)
+    replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
     trained = [one for one in replicates if one.pretraining]
     cells_by_encoder: dict[str, str] = {}
     for replicate in trained or replicates:  # cells that differ only in the evaluation share their encoder
@@ -292,6 +302,12 @@ def name_cell(sweep: str, profile: str) -> str:
             f"name {sweep}:{BEST_CELL}, or a cell such as {sweep}:{first}",
         )
     return f"{sweep}:{first}"
+
+
+def complete_address(address: str) -> str:
+    """Return an address with the full name of its experiment, because a stem may become ambiguous later."""
+    word = re.split("[:@]", address)[0]
+    return (complete_name(word) or word) + address.removeprefix(word)
 
 
 def split_epoch(reference: str) -> tuple[str, str]:

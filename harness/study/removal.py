@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import find_experiment, saved_names
+from harness.config.experiment import FINAL_SUFFIX, name_owner, saved_names
 from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
@@ -18,17 +18,18 @@ from harness.core.text import join_words
 from harness.planning.site import Site
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.latex import BIBLIOGRAPHY_FILE
-from harness.reporting.table_files import FORMATS, RENDERERS
 from harness.specs.base import RunSpec, Spec
 from harness.specs.encoders import find_reference
 from harness.specs.run_key import KEY_LENGTH
 from harness.study.job import list_queued_jobs, open_job
-from harness.study.report import UNSAVED_FOLDER, report_folder
+from harness.study.report import UNSAVED_FOLDER, name_table_files, report_folder
+from harness.study.search import recall_experiment
 from harness.study.selection import select_request
 from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
+from harness.tracking.history import history_file
 from harness.tracking.records import Record, RunsFolder, read_spec
 from harness.tracking.report_index import list_foreign_files
-from harness.tracking.run_index import index_file, list_keys, list_seeds, read_all_indexes
+from harness.tracking.run_index import index_file, list_keys, list_profiles_with_runs, list_seeds, read_all_indexes
 
 DETAILS_SUFFIX = ".details.csv"
 _RUN_KEY = re.compile(rf"\b[0-9a-f]{{{KEY_LENGTH}}}\b")
@@ -40,6 +41,7 @@ class Usage:
 
     An experiment uses the runs that it has ever started, the runs in its written tables, and the runs that a new
     report would show. A table of the papers counts only once it has been run or reported. A queued job is a user too.
+    The final table of a search counts as a part of the search.
     """
 
     def __init__(self, site: Site, profile: str) -> None:
@@ -52,13 +54,15 @@ class Usage:
     def names(self) -> list[str]:
         """Return the experiments that can be removed with this profile."""
         indexed = [name for profile, name in self._indexes if profile == self._profile]
-        return list(dict.fromkeys([*indexed, *saved_names(), *self._tables]))
+        return list(dict.fromkeys(map(name_owner, [*indexed, *saved_names(), *self._tables])))
 
     def list_runs(self, name: str) -> set[str]:
         """Return the runs of an experiment's present and earlier definitions, without the runs that it refers to."""
-        owner = self._profile, name
-        expansion = self._expand(owner)
-        return self._list_recorded(owner).union(expansion.runs() if expansion else ())
+        runs: set[str] = set()
+        for table in _list_tables((self._profile, name)):
+            expansion = self._expand(table)
+            runs |= self._list_recorded(table).union(expansion.runs() if expansion else ())
+        return runs
 
     def find_other_users(self, keys: Collection[str], names: Collection[str]) -> dict[str, list[str]]:
         """Return the experiments besides `names` that use each of these runs; runs without one are left out."""
@@ -81,11 +85,7 @@ class Usage:
 
     def explain_keeping(self, name: str) -> str:
         """Return why the saved definition of an experiment must stay, or "" if it can be removed."""
-        profiles = []
-        for (profile, other), index in self._indexes.items():
-            if other == name and profile != self._profile and self._site.runs.read_all(list_keys(index)):
-                profiles.append(profile)
-        if profiles:
+        if profiles := list_profiles_with_runs(self._site.home, self._site.runs, name, besides=self._profile):
             return f"it has results with the {join_words(profiles)} profile"
         for folder, expansion in self._queued:
             if expansion.name == name:
@@ -105,6 +105,9 @@ class Usage:
                 foreign += reports.files
         return foreign
 
+    def is_queued(self, name: str) -> bool:
+        return any((one.profile, one.name) == (self._profile, name) for _, one in self._queued)
+
     def list_files(self, name: str) -> Iterator[Garbage]:
         """Yield the reports of an experiment, its definition unless it must stay, and its list of runs."""
         foreign = self.list_foreign_reports(name)
@@ -113,8 +116,10 @@ class Usage:
         folder = self._site.experiments / name
         if name in saved_names() and not self.explain_keeping(name):
             yield from measure_files(folder, list_saved_files(folder), f"the definition of {name}")
-        if (self._profile, name) in self._indexes:
-            yield measure_garbage(index_file(self._site.home, self._profile, name), f"the list of the runs of {name}")
+        for owner in self._indexes.keys() & _list_tables((self._profile, name)):
+            yield measure_garbage(index_file(self._site.home, *owner), f"the list of the runs of {owner[1]}")
+        if (history := history_file(self._site.home, self._profile, name)).exists():
+            yield measure_garbage(history, f"the commands of {name}")
 
     def _list_reports(self, name: str) -> Iterator[Garbage]:
         folder = self._site.experiments / name
@@ -129,10 +134,13 @@ class Usage:
 
     @cached_property
     def _uses(self) -> dict[Owner, set[str]]:
-        uses = {}
-        for owner in {*self._indexes, *((self._profile, name) for name in self.names)}:
-            expansion = self._expand(owner)
-            uses[owner] = self._list_recorded(owner) | (_list_used_runs(expansion) if expansion else set())
+        uses: dict[Owner, set[str]] = {}
+        indexed = [(profile, name_owner(name)) for profile, name in self._indexes]
+        for owner in {*indexed, *((self._profile, name) for name in self.names)}:
+            uses[owner] = set()
+            for table in _list_tables(owner):
+                expansion = self._expand(table)
+                uses[owner] |= self._list_recorded(table) | (_list_used_runs(expansion) if expansion else set())
         for folder, expansion in self._queued:  # a job still runs if its experiment is removed
             uses.setdefault((expansion.profile, f"the job {folder.name}"), set()).update(_list_used_runs(expansion))
         return {owner: self._add_sources(keys) for owner, keys in uses.items()}
@@ -174,11 +182,16 @@ class Usage:
     def _expand(self, owner: Owner) -> ExpandedTable | None:
         profile, name = owner
         try:
-            experiment = find_experiment(name)
-            seeds = list_seeds(self._indexes.get(owner, {})) if experiment.table else ()
+            experiment = recall_experiment(name, profile)
+            seeds = list_seeds(self._indexes.get(owner, {})) if experiment.is_packaged else ()
             return expand_experiment(experiment, profile, also=seeds)
         except ConfigError:  # it was never saved, or does not fit the profile; its index still lists its runs
             return None
+
+
+def _list_tables(owner: Owner) -> list[Owner]:
+    profile, name = owner
+    return [owner, (profile, name + FINAL_SUFFIX)]
 
 
 def _list_used_runs(expansion: ExpandedTable) -> set[str]:
@@ -212,10 +225,7 @@ def _list_pdf_files(name: str, profile: str) -> Iterator[Garbage]:
 
 def _name_report_files(name: str) -> list[str]:
     """Return the names of all files that a report of an experiment may write; other files are the user's."""
-    from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
-
-    endings = [*RENDERERS, *(f"ours.{ending}" for ending in FORMATS), *IMAGE_FORMATS, "figure.tex", "html"]
     table, _, change = name.removeprefix("table").partition("-") if name.startswith("table") else ("", "", name)
     figures = [figure.figure for figure in FIGURES.values() if not table or figure.table_ids()[0] == table]
-    stems = [name, *(f"figure{figure}-{change}" for figure in figures)]
-    return [f"{stem}.{ending}" for stem in stems for ending in endings]
+    stems = [name, name + FINAL_SUFFIX, *(f"figure{figure}-{change}" for figure in figures)]
+    return [file for stem in stems for file in name_table_files(stem)]

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment import FINAL_SUFFIX, name_owner
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
@@ -24,7 +25,7 @@ from harness.reporting.page import Page, write_page
 from harness.reporting.requested import list_requested_cells
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table, select_cells
-from harness.reporting.table_files import NOTES_SUFFIX, write_table
+from harness.reporting.table_files import FORMATS, NOTES_SUFFIX, RENDERERS, write_table
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
 from harness.study.selection import Selection
@@ -74,7 +75,8 @@ def report_folder(name: str) -> Path:
 def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
     """Return each table's output folder. A modified table from a paper is written next to the original."""
     folders = {}
-    for name, experiment in selection.experiments.items():
+    for name in selection.experiments:
+        experiment = selection.experiments[name_owner(name)]
         if variant == selection.profile and not experiment.is_packaged and is_superseded(experiment):
             folders[name] = home_folder() / UNSAVED_FOLDER / experiment.name / variant
         elif experiment.name.startswith("table"):
@@ -82,6 +84,22 @@ def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
         else:
             folders[name] = experiment_folder(experiment, variant)
     return folders
+
+
+def name_table_files(stem: str) -> list[str]:
+    """Return the names of all files that a report may write for a table or figure; other files are the user's."""
+    from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
+
+    endings = [*RENDERERS, *(f"ours.{ending}" for ending in FORMATS), *IMAGE_FORMATS, "figure.tex", "html"]
+    return [f"{stem}.{ending}" for ending in endings]
+
+
+def delete_final_tables(selection: Selection, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
+    """Delete the files of the final table of each search whose best trials are no longer known."""
+    for trials in selection.unfinished_searches:
+        if trials.table not in kept:
+            for file in name_table_files(trials.name + FINAL_SUFFIX):
+                (folders[trials.table] / file).unlink(missing_ok=True)
 
 
 def build_tables(

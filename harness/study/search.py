@@ -1,6 +1,7 @@
 """The second half of a search: take each method's best trial on the validation split, and test it with new seeds.
 
-The first half is an ordinary sweep (`Experiment.as_sweep`), and so is the experiment that tests the winners.
+The first half is an ordinary sweep (`Experiment.as_sweep`), and so is the final table, which tests the winners. The
+final table is never saved: every command derives it from the results of the trials.
 """
 
 from __future__ import annotations
@@ -10,19 +11,34 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import Experiment, name_best
+from harness.config.experiment import FINAL_SUFFIX, Experiment, find_experiment, name_owner
 from harness.config.labels import lower_heading, title_row, title_settings
 from harness.config.names import short_name
 from harness.config.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, pluralize
+from harness.planning.plan import ENDED_STATUSES
+from harness.planning.site import read_site
+from harness.reporting.requested import limit_seeds
 from harness.reporting.winners import describe_edges, find_winners, read_scores
 from harness.tracking.results import Results
 
 
-def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results) -> Experiment:
-    """Return the experiment that reruns each method's best trial on a common set of new seeds."""
+def recall_experiment(name: str, profile: str) -> Experiment:
+    """Return a built-in table, a saved experiment as it ran with a profile, or the final table of a saved search."""
+    experiment = find_experiment(name_owner(name)).with_setup(profile)
+    if name == name_owner(name):
+        return experiment
+    if experiment.search is None:
+        raise ConfigError(f"there is no table {name}, because {experiment.name} is not a search")
+    results = Results(read_site().runs)
+    return declare_final_table(experiment, limit_seeds(expand_experiment(experiment, profile), results), results)
+
+
+def declare_final_table(experiment: Experiment, trials: ExpandedTable, results: Results) -> Experiment:
+    """Return the experiment that reruns each method's best trial on new seeds; raise ConfigError if it is not known."""
     search = experiment.search
     assert search is not None, "the caller has a search"
     winners = _choose_winners(trials, results)
@@ -36,10 +52,10 @@ def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results
     first_seed = max(experiment.seeds) + 1
     best = replace(
         experiment,
-        name=name_best(experiment.name),
+        name=experiment.name + FINAL_SUFFIX,
         search=None,
         row_combinations={row: (combination,) for row, combination in combinations.items()},
-        seeds=tuple(range(first_seed, first_seed + search.seeds)),
+        seeds=tuple(range(first_seed, first_seed + (experiment.seed_count or search.seeds))),
     )
     return best.with_display(
         test="chosen" if trials.snapshot_groups else "all",
@@ -58,6 +74,9 @@ def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
     winners = {}
     for cells in trials.group_cells_by_row():
         row = trials.declared[cells[0]].row
+        if any(results.seed_state(one) not in ENDED_STATUSES for one in trials.with_cells(cells).replicates):
+            problem = f"the best trials of {trials.name} are not known until all its trials have ended"
+            raise ConfigError(problem, f"`harness run {trials.name} --profile {trials.profile}` runs them")
         if not math.isfinite(scores.get(found[row], math.nan)):
             raise ConfigError(f"no trial of {row} in '{trials.name}' has a result", "add --trials, or try other ranges")
         winners[row] = found[row]
@@ -74,9 +93,7 @@ def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
     counts = [f"{pluralize(len(set(own.values())), 'trial')} for {method}" for method, own in keys.items()]
     titles = title_settings(trials.experiment, search.over)
     ranges = _describe_ranges(parse_search_space(search.over), titles)
-    # name the profile, because the best trials can be rerun with a different profile
-    where = "" if trials.ignores_profile else f" ({trials.profile} profile)"
-    choice = f"the best trial on the validation split{where} was repeated with new seeds"
+    choice = "the best trial on the validation split was repeated with new seeds"
     if search.stop_early:
         choice = f"poor trials could be stopped early, and {choice}"
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
@@ -109,5 +126,6 @@ def describe_later_runs(experiment: Experiment, trials: ExpandedTable) -> list[s
     if experiment.search is None:
         return []
     rows = {trials.declared[one.cell].row for one in trials.replicates if one.pretraining}
-    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(experiment.search.seeds, 'new seed')}"
+    count = experiment.seed_count or experiment.search.seeds
+    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(count, 'new seed')}"
     return [f"{experiment.name}: This estimate excludes rerunning {winners}."]

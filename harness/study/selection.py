@@ -5,25 +5,29 @@ from __future__ import annotations
 import fnmatch
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from harness.config.cells import BEST_CELL, UNTRAINED_CELL
-from harness.config.default_names import choose_name, recall_owner
+from harness.config.cells import BEST_CELL
+from harness.config.default_names import complete_name, refuse_taken_name
+from harness.config.display import DISPLAY_OPTIONS
 from harness.config.encoders import read_description
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
-    DISPLAY_KEYS,
+    FINAL_SUFFIX,
     Experiment,
     find_base,
     find_experiment,
     find_recipe,
     is_method_file,
+    name_owner,
     read_experiment,
     read_table,
+    recall_command,
     saved_names,
     table_ids,
 )
@@ -45,6 +49,9 @@ from harness.config.options import (
     use_full_names,
 )
 from harness.config.profile import read_profile
+from harness.config.saved_state import read_state
+from harness.config.saving import inherit_display
+from harness.config.site_settings import home_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words, pluralize, print_notice
@@ -54,12 +61,16 @@ from harness.reporting.findings import read_findings
 from harness.reporting.layouts.adapted_layout import describe_changes
 from harness.reporting.layouts.experiment_layout import build_layout
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
-from harness.reporting.requested import keep_finished_seeds, list_requested_cells
+from harness.reporting.requested import add_finished_seeds, keep_finished_seeds, limit_seeds, list_requested_cells
 from harness.specs.datasets import dataset_facts
 from harness.study.inputs import Importer, warn_of_changed_inputs
+from harness.study.profiles import choose_profile, find_profile
+from harness.study.search import declare_final_table
 from harness.study.sharing import Source
 from harness.study.source_runs import use_training_data
 from harness.tracking.results import Results
+from harness.tracking.results_file import ResultsFile
+from harness.tracking.run_index import list_keys, list_seeds, read_index
 
 USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
 Target = Reference | Experiment
@@ -95,6 +106,7 @@ class Selection:
     Attributes:
         expansions: the runs of the requested tables, and of any other cells that the figures and findings show.
         patterns: the cells to run, as shell-style patterns; empty for all cells.
+        finals: the final table of each search whose trials have ended.
 
     """
 
@@ -103,14 +115,21 @@ class Selection:
     figures: tuple[PaperFigure, ...] = ()
     expansions: tuple[ExpandedTable, ...]
     patterns: tuple[str, ...] = ()
+    finals: tuple[Experiment, ...] = ()
 
     @cached_property
     def experiments(self) -> dict[str, Experiment]:
-        return {experiment.id: experiment for experiment in self.request.experiments}
+        return {experiment.id: experiment for experiment in (*self.request.experiments, *self.finals)}
 
     @property
     def tables(self) -> tuple[str, ...]:
-        return self.request.tables
+        return (*self.request.tables, *(final.id for final in self.finals))
+
+    @property
+    def unfinished_searches(self) -> list[ExpandedTable]:
+        """Return the trials of the searches that have no final table."""
+        searches = [one for one in self.expansions if self.experiments[one.table].search]
+        return [one for one in searches if one.table + FINAL_SUFFIX not in self.experiments]
 
     @cached_property
     def layouts(self) -> dict[str, TableLayout]:
@@ -129,16 +148,19 @@ class Selection:
 
     def with_definition(self, experiment: Experiment) -> Selection:
         """Return a copy with an experiment's definition replaced. The new definition must give the same runs."""
-        experiments = self.experiments | {experiment.id: experiment}
-        return replace(self, request=replace(self.request, experiments=tuple(experiments.values())))
+        experiments = tuple(experiment if one.id == experiment.id else one for one in self.request.experiments)
+        return replace(self, request=replace(self.request, experiments=experiments))
 
-    def with_experiment(self, experiment: Experiment) -> Selection:
-        """Return a copy with a table added, replacing any table of the same name."""
-        expansions = {one.table: one for one in (*self.expansions, expand_experiment(experiment, self.profile))}
-        experiments = self.experiments | {experiment.id: experiment}
-        tables = tuple(dict.fromkeys((*self.tables, experiment.id)))
-        request = replace(self.request, experiments=tuple(experiments.values()), tables=tables)
-        return replace(self, request=request, expansions=tuple(expansions.values()))
+    def with_finals(self, results: Results) -> Selection:
+        """Return a copy in which each search has the final table that follows from these results, or none."""
+        expansions = [one for one in self.expansions if one.name == name_owner(one.name)]
+        finals = []
+        for trials in expansions:
+            if (search := self.experiments[trials.table]).search:
+                with suppress(ConfigError):  # its best trials are not known
+                    finals.append(declare_final_table(search, trials, results))
+        expansions += [choose_seeds(expand_experiment(final, self.profile), results) for final in finals]
+        return replace(self, expansions=tuple(expansions), finals=tuple(finals))
 
 
 def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -> set[str]:
@@ -155,6 +177,25 @@ def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -
             raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
         matching.update(matches)
     return matching
+
+
+def find_target_profile(targets: Sequence[Target], options: Mapping[str, Any], source: Source | None = None) -> str:
+    """Return the profile of a command that names none. Only saved experiments have another than the default."""
+    if not targets and not options.get("method"):
+        encoders = to_plain(options.get("encoder") or [], "encoder")
+        return find_profile(map(str, encoders if isinstance(encoders, list) else [encoders]))
+    profiles = {}
+    for target in targets:
+        if isinstance(target, Experiment):
+            profiles[target.name] = target.origin.setups
+            continue
+        word = str(to_plain(target, "target"))
+        name = _find_custom(word, source)
+        if source and name in source.definitions:
+            profiles[name] = source.unpack(name).origin.setups
+        else:
+            profiles[name or word] = read_state(name).setups if name else {}
+    return choose_profile(profiles)
 
 
 def select_experiments(
@@ -186,15 +227,16 @@ def select_experiments(
         try:
             its_changes = _fit_encoders(base, {key: changes[key] for key in keys})
             experiment = modify_experiment(command.select(keys).sign(base), its_changes)
-            experiment = choose_name(experiment, [earlier for _, earlier in made])
-            experiment = importer.import_from_recipes(experiment)
+            experiment = importer.import_from_recipes(experiment.with_setup(importer.profile))
             if "encoders" in keys or base.origin.files:
                 experiment = use_training_data(experiment, importer.profile)
+            refuse_taken_name(experiment)
+            experiment = inherit_display(experiment, importer.profile)
             if experiment.has_runs:
                 expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
             made.append((base, experiment))
         except ConfigError as error:
-            if not (is_modified and base.is_packaged) or len(bases) == 1:
+            if not ((is_modified or "labels" in changes) and base.is_packaged) or len(bases) == 1:
                 raise
             refusals.setdefault(str(error), []).append(base.name)
     _say_refusals(refusals, is_any_left=bool(made))
@@ -247,7 +289,7 @@ def _list_saved(source: Source | None) -> list[str]:
 
 def _changes_runs(changes: Mapping[str, Any]) -> bool:
     """Return whether the options change more than the number of seeds and how results are displayed."""
-    return bool(changes.keys() - {"seeds", *DISPLAY_KEYS})
+    return bool(changes.keys() - {"seeds", "snapshot_every", *DISPLAY_OPTIONS})
 
 
 def _read_tables_of_figures(figures: Sequence[PaperFigure]) -> list[Experiment]:
@@ -293,16 +335,28 @@ def select_request(request: Request, profile: str) -> Selection:
     return _add_figures(request, expansions, profile)
 
 
-def add_recorded_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
-    """Give each cell of a paper's table the further seeds that it has results for, unless the user chose the seeds."""
+def choose_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+    """Return a table with its default seeds and the further seeds that it has finished, unless the user chose them."""
     experiment = expansion.experiment
-    if not (experiment.table and experiment.is_packaged) or experiment.seed_count:
+    if experiment.origin.has_chosen_seeds:
         return expansion
-    full = expand_experiment(experiment, expansion.profile, also=experiment.select_seeds(USUAL_SEEDS))
-    candidates = full.with_cells(expansion.cells).replicates
-    recorded = [one for one in candidates if one.seed in expansion.seeds or results.seed_state(one) != "pending"]
-    seeds = tuple(sorted({one.seed for one in recorded if one.cell != UNTRAINED_CELL}.union(expansion.seeds)))
-    return replace(expansion, seeds=seeds, replicates=tuple(one for one in recorded if one.seed in seeds))
+    expansion = limit_seeds(expansion, results)
+    if results.runs:
+        index = read_index(home_folder(), expansion.profile, expansion.name)
+        count = len(list_seeds(index).union(expansion.seeds))
+        # the cells of a sweep compete, so they must have the same seeds
+        return add_finished_seeds(expansion, count, results, list_keys(index) if experiment.is_packaged else ())
+    if experiment.origin.was_saved or experiment.display.test == "none":  # the seeds are known
+        return expansion
+
+    # Exported results do not say which table has run a seed. With a profile that saves on seeds, all are welcome.
+    own: set[str] = set()
+    if isinstance(results, ResultsFile) and experiment.is_packaged and read_profile(expansion.profile).seeds:
+        own = set(results.keys())
+    count = max(len(expansion.seeds), USUAL_SEEDS) + 1
+    while len((extended := add_finished_seeds(expansion, count, results, own)).seeds) == count:
+        count += 1
+    return extended
 
 
 def select_findings(selection: Selection, results: Results) -> Selection:
@@ -386,8 +440,8 @@ def _read_target(
         figures = list(FIGURES)
     elif target == "findings":
         pass  # `_read_tables_of_findings` adds the tables that it needs
-    elif target in custom or f"table{target}" in custom:
-        experiments = [_read_custom(target if target in custom else f"table{target}", source)]
+    elif name := _find_custom(target, source):
+        experiments = [source.unpack(name) if source and name in source.definitions else find_experiment(name)]
     elif is_file_name(target):
         experiments = [_read_target_file(target, importer)]
     elif target in experiment_file_names("recipes"):
@@ -419,7 +473,7 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
         raise root.error("", f"is neither a recipe nor an experiment; {recipe}; {experiment_keys}")
     experiment = read_experiment(Path(path))
     if not experiment.origin.files:  # an earlier definition of a saved experiment, whose inputs are already imported
-        return recall_owner(experiment)
+        return recall_command(experiment)
     experiment = choose_probe(experiment.map_keys(importer.import_inputs))
     return experiment if "seeds" in experiment.origin.places else use_finished_seeds(experiment)
 
@@ -428,10 +482,9 @@ def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
     return isinstance(target, str) and target.startswith("no-") and target not in custom and not is_file_name(target)
 
 
-def _read_custom(name: str, source: Source | None) -> Experiment:
-    if source and name in source.definitions:
-        return source.unpack(name)
-    return recall_owner(find_experiment(name))
+def _find_custom(target: str, source: Source | None) -> str:
+    """Return the name of the custom experiment that a target names, or an empty string."""
+    return name_owner(complete_name(target, source.definitions if source else ()))
 
 
 def _read_papers_table(table: str) -> Experiment:
@@ -498,7 +551,7 @@ def _list_fitting_targets(
     rows = [key for key in ("methods", "encoders") if key in changes]
     fitting = []
     for base in bases:
-        if base.table and not base.has_runs and _changes_runs(changes):
+        if base.table and not base.has_runs and (_changes_runs(changes) or changes.keys() & {"labels", "caption"}):
             refusals.setdefault("there are no runs to apply the options to", []).append(base.name)
             continue
         unfit = [key for key in rows if base.table and not _takes_rows(base, key)]
@@ -538,6 +591,7 @@ def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
     if not experiment.is_packaged:
         _check_batches(expansion)
         _check_source_seeds(expansion)
+    if experiment.display.labels or not experiment.is_packaged:
         build_layout(expansion)
     return expansion
 
@@ -567,7 +621,7 @@ def _check_source_seeds(expansion: ExpandedTable) -> None:
         return
     first = experiment.seeds[0]
     is_stated = experiment.origin.files and "seeds" in experiment.origin.places and not experiment.table
-    wanted = experiment.seed_count or (len(experiment.seeds) if is_stated else 1)
+    wanted = len(expansion.seeds) if experiment.origin.has_chosen_seeds or is_stated else 1
     for described in map(read_description, experiment.encoders):
         usable = [seed for seed in described.runs if seed >= first]
         if described.runs and len(usable) < wanted:

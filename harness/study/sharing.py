@@ -14,7 +14,7 @@ import time
 import weakref
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,7 @@ from harness.config.encoders import ENCODER, read_description
 from harness.config.experiment import (
     ENCODER_KEYS,
     Experiment,
+    check_experiment,
     format_yaml,
     is_method_file,
     read_experiment,
@@ -37,6 +38,7 @@ from harness.config.names import (
     map_values,
     read_experiment_file,
 )
+from harness.config.saved_state import Setup
 from harness.config.saving import FileCopies
 from harness.config.setting_files import list_encoders
 from harness.config.setting_names import ENCODER_SYNONYMS
@@ -102,11 +104,13 @@ class Definition:
     Attributes:
         files: the experiment's files and encoder descriptions, decoded as Latin-1, by relative path.
         datasets: the properties of the experiment's custom datasets.
+        setups: how the experiment has run with each profile.
 
     """
 
     files: dict[str, str]
     datasets: dict[str, DatasetFacts]
+    setups: dict[str, Setup] = field(default_factory=dict)
 
 
 def pack_definitions(names: Iterable[str]) -> dict[str, str]:
@@ -145,7 +149,7 @@ def _pack_definition(experiment: Experiment) -> str:
             files |= _describe_code(experiments_folder() / experiment.name, path)
         else:
             files[path] = content.decode("latin-1")
-    return json.dumps(asdict(Definition(files, read_saved_datasets(experiment.name))))
+    return json.dumps(asdict(Definition(files, read_saved_datasets(experiment.name), experiment.origin.setups)))
 
 
 def _describe_method(file: Path) -> dict[str, Any]:
@@ -198,10 +202,13 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
         for dataset, facts in definition.datasets.items():
             if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
                 raise ValueError(f"{dataset} is not a valid dataset")
+        for setup in definition.setups.values():
+            experiment.select_seeds(setup.seed_count)
+            check_experiment(experiment.with_display(caption=setup.caption))
     except (ConfigError, ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
-    return experiment.with_origin(was_saved=True, files=()), datasets
+    return experiment.with_origin(was_saved=True, files=(), setups=definition.setups), datasets
 
 
 def _write_files(definition: Definition, folder: Path) -> None:
@@ -238,8 +245,9 @@ class Source:
 
     """
 
-    def __init__(self, address: str, profile: str) -> None:
+    def __init__(self, address: str) -> None:
         self._address = address
+        self._found: list[StoredExperiment] = []
         self._stored: dict[str, StoredExperiment] | None = None
         self.datasets: dict[str, DatasetFacts] = {}
         self.unpacked: set[str] = set()
@@ -249,15 +257,11 @@ class Source:
             match = _OWNER.search(address)
             owner = match[1] if match and not address.startswith(SQLITE_PREFIX) else ""
             mlflow = Mlflow(address.removesuffix(f"#{owner}"), home_folder(), owner)
-            self._stored = mlflow.read_experiments(profile, print_notice)
+            self._found = mlflow.read_experiments(print_notice)
             self.results = Results(uri=mlflow.uri)
             self.name = "mlflow"
             self.origin = ""
-            self.definitions = {name: one.definition for name, one in self._stored.items() if one.definition}
-            inputs: list[str] = []
-            for stored in self._stored.values():
-                for copy in stored.copies.values():
-                    inputs += copy.record.inputs
+            self._use_stored(self._found)
         else:
             file = Path(address)
             results = ResultsFile(file)
@@ -265,7 +269,22 @@ class Source:
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}.")
             self.definitions = results.definitions()
-            inputs = results.list_inputs()
+            self._find_datasets(results.list_inputs())
+
+    def prefer(self, profile: str) -> None:
+        """Where MLflow has an experiment with several profiles, use the one with this profile."""
+        if self._stored is not None:
+            self._use_stored(sorted(self._found, key=lambda one: one.tags.get("harness.profile") == profile))
+
+    def _use_stored(self, found: Iterable[StoredExperiment]) -> None:
+        """Use the last MLflow experiment of each name."""
+        self._stored = {one.tags["harness.name"]: one for one in found}
+        self.definitions = {name: one.definition for name, one in self._stored.items() if one.definition}
+        copies = [copy for stored in self._stored.values() for copy in stored.copies.values()]
+        self._find_datasets([name for copy in copies for name in copy.record.inputs])
+
+    def _find_datasets(self, inputs: list[str]) -> None:
+        self.datasets = {}
         for name, split_id in find_usual_splits(inputs).items():
             if accepts_copy(name):
                 self.datasets[name] = find_copy(name, split_id) or original_facts(name)

@@ -43,7 +43,7 @@ from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.inputs import InputCheck
 from harness.tracking.records import FINISHED_STATES, RecordError, RunsFolder, read_spec
 from harness.tracking.results import Results
-from harness.tracking.run_index import list_seeds, name_indexed_runs, read_index
+from harness.tracking.run_index import name_indexed_runs
 from harness.tracking.snapshots import list_snapshots, suggest_training_again
 
 _EVALUATION_DATASET = EVALUATION_PREFIX + DATASET
@@ -151,9 +151,6 @@ def list_named_runs(address: str, profile: str) -> tuple[dict[int, str], int]:
     address = name_cell(address, profile)
     if ":" in address:
         cell = resolve_cell(address, profile)
-        if cell.experiment.table and address.count(":") == 1:  # a table does not save the seeds that the user adds
-            seeds = list_seeds(read_index(site.home, profile, cell.name))
-            cell = expand_experiment(cell.experiment, profile, cell.cells[0], also=seeds)
         encoders = {replicate.seed: replicate.encoder_key for replicate in cell.replicates}
     else:
         key = resolve_run_key(address, profile, site.runs)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import find_experiment, read_saved
+from harness.config.experiment import name_owner, read_saved
 from harness.config.names import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder
 from harness.core.errors import ConfigError
@@ -25,6 +25,7 @@ from harness.planning.plan import NeededRun, Plan
 from harness.planning.site import Site
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.study.report import UNSAVED_FOLDER
+from harness.study.search import recall_experiment
 from harness.study.sharing import pack_definitions
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
@@ -87,12 +88,15 @@ def sync_home(site: Site) -> int:
     mlflow.tag_lost_rows(site.runs)
     for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
         try:
-            expansion = expand_experiment(find_experiment(name), profile)
+            expansion = expand_experiment(recall_experiment(name, profile), profile)
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
+            if name != name_owner(name):  # the best trials of its search are no longer known
+                mlflow.hide_experiment(profile, name)
             continue
         if _has_begun(expansion, results):
             _sync(mlflow, [expansion], results, site)
-            send_files([expansion], list_folder(experiment_folder(expansion.experiment, profile)), site)
+            folder = experiment_folder(replace(expansion.experiment, name=name_owner(name)), profile)
+            send_files([expansion], list_folder(folder), site)
     return mlflow.rows_sent
 
 
@@ -132,7 +136,9 @@ def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
     """Return all cells and seeds of the experiment's current definition, even if the command selects only some."""
     seeds = list_seeds(read_index(site.home, asked.profile, asked.name)).union(asked.seeds)
     try:
-        experiment = read_saved(asked.name) or asked.experiment
+        saved = read_saved(asked.name)
+        experiment = saved.with_setup(asked.profile) if saved else asked.experiment
+        experiment = replace(experiment, precision=asked.experiment.precision)
         # include extra seeds that commands requested, but not lower seeds, which a search may have used for selection
         later_seeds = [seed for seed in seeds if seed > max(experiment.seeds)]
         return add_paper_names(expand_experiment(experiment, asked.profile, also=later_seeds))

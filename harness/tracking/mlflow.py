@@ -326,8 +326,8 @@ class Mlflow:
         options = f"workflowType=machine_learning&viewStateShareKey={VIEW_NAME}"  # the default is for language models
         return {one.name: f"#/experiments/{one.experiment_id}/runs?{options}" for one in self._search_experiments()}
 
-    def read_experiments(self, profile: str, warn: Warn) -> dict[str, StoredExperiment]:
-        """Return the latest experiment of each name from any results directory, preferring the given profile."""
+    def read_experiments(self, warn: Warn) -> list[StoredExperiment]:
+        """Return the experiments that have rows, from any results directory; the latest definition is last."""
         found = []
         for experiment in self._search_experiments():
             stored = self._read_experiment(experiment, warn)
@@ -336,9 +336,8 @@ class Mlflow:
         if not found and self._owner:
             remedy = "append #NAME to the URI to read another account's runs"
             warn(f"MLflow at {mask_address(self.uri)} has no runs of {self._owner}; {remedy}")
-        found.sort(key=lambda one: one.last_start_unix_s)  # breaks ties between copies of a results directory
-        found.sort(key=lambda one: (one.tags.get("harness.profile") == profile, one.defined_unix_s))
-        return {one.tags["harness.name"]: one for one in found}
+        # copies of a results directory have the same time of saving
+        return sorted(found, key=lambda one: (one.defined_unix_s, one.last_start_unix_s))
 
     def _read_experiment(self, experiment: Experiment, warn: Warn) -> StoredExperiment:
         runs = self._search_runs(experiment.experiment_id, IS_CURRENT)

@@ -15,6 +15,7 @@ from harness.core.files import is_storage_failure, list_folder, read_file, write
 from harness.core.from_dict import from_dict
 from harness.core.text import print_notice
 from harness.specs.base import RunSpec
+from harness.tracking.records import RunsFolder
 
 INDEX_FOLDER = "index"  # in HARNESS_HOME, with a file PROFILE/EXPERIMENT.json
 
@@ -60,6 +61,17 @@ def name_indexed_runs(home: Path) -> dict[str, tuple[str, str]]:
             for key in keys:
                 names.setdefault(key, (f"{experiment}:{cell_and_seed}", profile))
     return names
+
+
+def list_profiles_with_runs(home: Path, runs: RunsFolder, experiment: str, besides: str) -> list[str]:
+    """Return the other profiles with which at least one run of an experiment has started."""
+    profiles = []
+    for folder in sorted(list_folder(home / INDEX_FOLDER)):
+        if folder.name != besides and folder.is_dir():
+            keys = list_keys(read_index(home, folder.name, experiment))
+            if any(runs.read_all([key]) for key in keys):
+                profiles.append(folder.name)
+    return profiles
 
 
 def list_keys(index: Index) -> set[str]:

@@ -46,7 +46,8 @@ def test_only_running_runs_are_shown_with_their_cell_profile_and_progress(
     assert first.encoder_key not in " ".join(read_overview(capsys))
     attempt = hold(write(second.encoder, "running").key)
     write_json(attempt.folder / "progress.json", asdict(RunProgress(25, 100, 1.0, 25.0, 0.0, loss=1.5)))
-    _, row = read_overview(capsys)
+    _, experiment, *_, row = read_overview(capsys)
+    assert mentions(experiment, "table5b", "imagenet", "running", "1 of 48")
     assert row.split() == ["pretrain", "table5b:simclr:1", "imagenet", second.encoder_key, "25%", "1.5"]
 
 

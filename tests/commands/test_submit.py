@@ -142,7 +142,11 @@ def test_an_array_is_submitted_and_status_misses_it(queued: Path, capsys: pytest
     for squeue, needs_submission in (("17", False), ("", True)):
         (queued.parent / "state").write_text(squeue)
         assert main(["status", "5b"]) == 0
-        assert mentions(capsys.readouterr().out, "submit") == needs_submission
+        command, _, progress = capsys.readouterr().out.partition("\n")
+        assert mentions(command, "harness run 5b")
+        assert mentions(progress, "submit") == needs_submission
+        assert main(["status"]) == 0
+        assert mentions(capsys.readouterr().out, "queued") != needs_submission
 
 
 @pytest.mark.slow

@@ -35,7 +35,8 @@ from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
 FREE_BYTES = 987_600_000_000
-VARYING = re.compile(r"\b(\d{4}-\d\d-\d\d )?\d+:\d\d\b|987\.6 GB")  # a local time, a duration, and the free space
+# a local time, a duration, the free space, and the hash of a command that has a temporary path
+VARYING = re.compile(r"\b(\d{4}-\d\d-\d\d )?\d+:\d\d\b|987\.6 GB|(?<=evaluate-theirs-)[0-9a-f]{4}")
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 

@@ -15,7 +15,7 @@ from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
-from tests.support.sweeps import declare, saved_file
+from tests.support.sweeps import declare, saved_file, without_hashes
 
 SWEEP = ["sweep", "mine.yaml"]
 RELEASED = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
@@ -105,17 +105,18 @@ def test_a_definition_is_backed_up_only_if_it_changes() -> None:
 )
 def test_more_values_extend_a_sweep_that_is_named(options: list[str]) -> None:
     declare([*SWEEP, f"{TAU}0.9,0.99"])
-    before = run_keys("mine-tau_base")
-    declare(["sweep", "mine-tau_base", *options])
-    assert saved_names() == ["mine-tau_base"]
-    assert run_keys("mine-tau_base") > before
+    (name,) = saved_names()
+    before = run_keys(name)
+    declare(["sweep", name, *options])
+    assert saved_names() == [name]
+    assert run_keys(name) > before
 
 
 def test_a_search_does_not_take_the_name_of_a_sweep_over_the_same_setting() -> None:
     declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,1"])
     declare(["search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.1:1", "--trials", "2"])
     sweep, search = saved_names()
-    assert search == f"{sweep}-search"
+    assert without_hashes(search) == f"{without_hashes(sweep)}-search"
 
 
 def test_requesting_fewer_seeds_keeps_the_saved_seeds() -> None:

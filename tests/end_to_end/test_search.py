@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expand import expand_table
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
+from tests.support.sweeps import expand_named
 
 SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "3", "--seeds", "1")
 
@@ -39,13 +39,13 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0
     after = end_times(runs)
     assert {key: after[key] for key in before} == before
-    for file in ("mine/laptop/mine.details.csv", "mine-best/laptop/mine-best.details.csv"):
+    for file in ("mine/laptop/mine.details.csv", "mine/laptop/mine.best.details.csv"):
         found, expected = ((one.home / "experiments" / file).read_text() for one in (checkout, undisturbed))
         assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
-    search = expand_table("mine", "laptop")
-    best = expand_table("mine-best", "laptop")
+    search = expand_named("mine")
+    best = expand_named("mine.best")
     trained = {replicate.encoder_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
     assert len(trained) == 3
     assert trained <= after.keys()

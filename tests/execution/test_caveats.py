@@ -57,7 +57,7 @@ def find_notes(experiment: str, *names: str) -> list[str]:
     selection = Study(experiment).selection
     home = Results(site.runs)
     write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
-    mlflow = Source(site.tracking_uri, "laptop")
+    mlflow = Source(site.tracking_uri)
     mlflow.select([experiment])
     for results in (home, ResultsFile(file), mlflow.results):
         (table,) = build_tables(selection, results, PreparedDatasets()).values()

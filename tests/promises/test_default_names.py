@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shutil
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from threading import Barrier
+from typing import Any
 
 import pytest
 import torch
@@ -13,8 +13,10 @@ import torch
 import harness
 from harness.cli import main
 from harness.config.experiment import saved_names
+from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.study.study import Study
+from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 
@@ -38,17 +40,30 @@ def save(command: str) -> set[str]:
     return {name for name, _ in read_definitions().items() - before.items()}
 
 
+def name_command(targets: str | list[str], **options: Any) -> str:
+    (experiment,) = Study(targets, **options).experiments
+    return experiment.name
+
+
 @pytest.mark.parametrize(
-    ("targets", "options", "name"),
+    ("targets", "options", "stem"),
     [
         ("byol", {"grid": {"tau": [0.9, 0.99]}}, "byol-tau"),
-        ("byol", {"grid": {"beta": [0.5, 1], "alpha": [0.1, 0.3]}, "evaluate": ["linear", "knn"]}, "byol-beta-alpha"),
-        (["byol", "simclr"], {}, "byol-simclr"),
+        ("byol", {"grid": {"lr": [0.5, 1], "epochs": [1, 3]}, "evaluate": ["linear", "knn"]}, "byol-epochs-lr"),
+        (["simclr", "byol"], {}, "byol-simclr"),
         ("byol", {"set": {"predictor_lr_multiplier": 2, "weight_decay": 0.001}, "grid": {"lr": [1]}}, "byol-lr"),
+        ("1a", {"set": {"epochs": 100}}, "table1a-epochs100"),
+        ("1a", {"set": {"evaluate.epochs": 100}}, "table1a-evaluate_epochs100"),
     ],
 )
-def test_a_default_name_is_short_and_has_the_users_words(targets: str, options: dict, name: str) -> None:
-    assert [one.name for one in Study(targets, **options).experiments] == [name]
+def test_a_default_name_is_a_short_stem_and_a_short_hash(targets: str, options: dict, stem: str) -> None:
+    assert re.fullmatch(rf"{stem}-[0-9a-f]{{4}}", name_command(targets, **options))
+
+
+def test_a_table_of_the_papers_keeps_its_name_until_its_runs_change() -> None:
+    assert name_command("1a", first_seed=0, seeds=2, labels={"byol": "Ours"}, caption="Mine") == "table1a"
+    changes: list[dict[str, Any]] = [{"first_seed": 100}, {"evaluate": "knn"}, {"evaluate": "logistic"}]
+    assert len({"table1a", *(name_command("1a", **options) for options in changes)}) == 4
 
 
 def test_a_method_file_may_have_a_name_that_is_reserved_for_tables() -> None:
@@ -58,10 +73,8 @@ def test_a_method_file_may_have_a_name_that_is_reserved_for_tables() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("other", [SECOND, f"{FIRST} --evaluate knn", f"{FIRST} --first-seed 100"])
-def test_a_different_sweep_gets_a_suffix(other: str) -> None:
-    assert save(FIRST) == {"byol-tau"}
-    (name,) = save(other)
-    assert name.startswith("byol-tau-")
+def test_a_different_sweep_gets_another_name(other: str) -> None:
+    assert len(save(FIRST) | save(other)) == 2
     assert save(FIRST) == save(other) == set()
 
 
@@ -71,7 +84,7 @@ def test_seeds_labels_and_spelling_do_not_change_a_name() -> None:
         name = save(command)
         assert save(f"{command} --seeds 2 --label tau=EMA --caption Mine --test all --wide") == name
         assert main(["report", *name, "--caption", "Other"]) == 0
-        assert save(command.replace("tau", "objective.tau_base")) == name
+        assert save(command.replace("tau", "objective.tau_base")) == set()
 
 
 @pytest.mark.slow
@@ -99,66 +112,55 @@ def test_checkpoints_count_by_their_paths(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.slow
-def test_names_outlast_the_deletion_of_experiments() -> None:
+def test_a_name_depends_on_nothing_that_was_run_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first, second = save(FIRST), save(SECOND)
-    assert main(["clean", *first, "--yes"]) == 0
-    assert save(f"{SECOND} --seeds 2") == second
-    assert main(["clean", *second, "--yes"]) == 0
-    assert save("byol --grid tau=0,1").isdisjoint(first | second)
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     assert (save(SECOND), save(FIRST)) == (second, first)
 
 
 @pytest.mark.slow
-def test_a_default_name_never_replaces_what_the_user_has_named() -> None:
-    save(FIRST)
-    assert save("simclr --name byol-tau") == {"byol-tau"}
-    shutil.copytree(saved_file("byol-tau").parent, saved_file("byol-lr").parent)
+def test_a_default_name_never_replaces_the_experiment_of_another_command(capsys: pytest.CaptureFixture[str]) -> None:
+    (name,) = save(FIRST)
+    assert save(f"simclr --name {name}") == {name}
     named = read_definitions()
-    assert save(FIRST)
-    assert save("byol --grid lr=1,2")
-    assert named.items() < read_definitions().items()
+    assert main(["sweep", *FIRST.split()]) == 2
+    assert mentions(capsys.readouterr().err, name, "--name")
+    assert read_definitions() == named
 
 
 @pytest.mark.slow
-def test_a_debugged_sweep_keeps_its_name_although_it_is_not_saved() -> None:
-    assert save(f"{FIRST} --debug") == set()
-    assert save(SECOND) != {"byol-tau"}
-    assert save(FIRST) == {"byol-tau"}
-
-
-@pytest.mark.slow
-def test_dry_runs_and_mistakes_reserve_no_name() -> None:
-    assert main(["sweep", *SECOND.split(), "--dry-run"]) == 0
-    assert main(["sweep", *SECOND.split(), "--baseline", "nobody"]) == 2
-    assert save(FIRST) == {"byol-tau"}
-
-
-@pytest.mark.slow
-def test_a_sweep_that_loses_its_name_during_planning_takes_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    waiting = [FIRST]
+def test_a_name_that_is_taken_during_planning_is_not_overwritten(monkeypatch: pytest.MonkeyPatch) -> None:
+    name = name_command("byol", grid={"tau": [0.9, 0.99]})
+    waiting = [f"simclr --name {name}"]
 
     def save_the_other_sweep(*_: object) -> None:
         if waiting:
             save(waiting.pop())
 
     monkeypatch.setattr("harness.study.study.warn_of_other_results", save_the_other_sweep)
-    assert len(save(SECOND)) == 2
-    assert Study("byol-tau").experiments[0].grid == {"objective.tau_base": [0.9, 0.99]}
-    assert save(FIRST) == save(SECOND) == set()
+    assert main(["sweep", *FIRST.split()]) == 2
+    assert Study(name).experiments[0].methods == ("simclr",)
 
 
 @pytest.mark.slow
-def test_only_one_of_several_simultaneous_sweeps_gets_the_short_name() -> None:
-    studies = [Study("byol", grid={"tau": [tau]}) for tau in (0.5, 0.6, 0.7, 0.8)]
-    start = Barrier(len(studies))
+def test_a_stem_names_one_experiment_but_deletes_none(capsys: pytest.CaptureFixture[str]) -> None:
+    (first,) = save(FIRST)
+    assert name_command("byol-tau") == first
+    assert main(["explain", "byol-tau:byol-tau_base0.9"]) == 0
+    for target in ("byol-tau", "byol-tau:byol-tau_base0.9"):
+        assert main(["clean", target, "--yes"]) == 2
+        assert mentions(capsys.readouterr().err, first)
+    (second,) = save(SECOND)
+    with raises_naming(ConfigError, first, second):
+        Study("byol-tau")
+    save("simclr --name byol-tau")
+    assert name_command("byol-tau") == "byol-tau"
 
-    def reserve(study: Study) -> bool:
-        start.wait()
-        return study.reserve_names()
 
-    with ThreadPoolExecutor(len(studies)) as pool:
-        assert sum(pool.map(reserve, studies)) == 1
-    assert len({study.experiments[0].name for study in studies}) == len(studies)
+def test_a_name_that_the_user_chose_has_no_stem() -> None:
+    save("byol --name my-batch-1024")
+    with raises_naming(ConfigError, "my-batch"):
+        Study("my-batch")
 
 
 def test_two_sweeps_of_one_study_get_different_names() -> None:
@@ -167,13 +169,12 @@ def test_two_sweeps_of_one_study_get_different_names() -> None:
 
 
 def test_listing_the_usual_seeds_does_not_change_a_name() -> None:
-    assert save(FIRST) == save(f"{FIRST} seed=0,1,2") == {"byol-tau"}
-    (table,) = Study("table5b", first_seed=0, seeds=2).experiments
-    assert table.is_packaged
+    save(FIRST)
+    assert save(f"{FIRST} seed=0,1,2") == set()
 
 
 def test_restoring_an_earlier_definition_keeps_the_name_with_its_command() -> None:
-    save(FIRST)
+    (name,) = save(FIRST)
     save("byol-tau --grid tau=0,1")
-    assert save(str(saved_file("byol-tau").with_name("earlier-1.yaml"))) == {"byol-tau"}
+    assert save(str(saved_file(name).with_name("earlier-1.yaml"))) == {name}
     assert save(FIRST) == set()

@@ -15,6 +15,7 @@ from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_scores, read_weights, run_here
 from tests.support.stress.cheap_runs import DIVERGING_LR, SHARED_CODE, TRAINING_CODE, CheapRuns
 from tests.support.stress.workspace import IMAGES, METHOD, Workspace, write_version
+from tests.support.sweeps import without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.slow
@@ -75,7 +76,7 @@ def test_runs_with_different_seeds_keep_them_and_are_not_paired(workspace: Works
 def test_the_summary_does_not_add_up_the_seeds_of_different_rows(workspace: Workspace) -> None:
     workspace.do("run byol --name five --first-seed 5")
     heading, *_ = workspace.do("run simclr --encoder five --seeds 2 --dry-run").output.splitlines()
-    assert re.findall(r"\d+", heading) == ["2"]
+    assert re.findall(r"\d+", without_hashes(heading)) == ["2"]
 
 
 def test_files_and_grids_refer_to_runs_like_options(workspace: Workspace) -> None:

@@ -33,7 +33,7 @@ from tests.support.public_commands import (
     watch_updates,
     write_jpeg_digits,
 )
-from tests.support.sweeps import saved_file
+from tests.support.sweeps import expand_named, saved_file
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
@@ -195,7 +195,7 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
 
     with watch_updates(edit_during_the_trials):
         run_here(*command)
-    assert list_pretrainings("study-best")["mine"].objective.method == tried
+    assert expand_named("study.best").replicates[0].pretraining.objective.method == tried
 
     def interrupt(_update: int) -> None:
         if saved_file("study").with_name("earlier-1.yaml").exists():
@@ -203,7 +203,7 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
 
     with watch_updates(interrupt):
         assert main(["run", *command, "--debug"]) == 130
-    assert saved_names() == ["study"]
+    assert not list(Path("home/experiments").rglob("study.best.*"))
 
 
 @pytest.mark.soak
@@ -293,8 +293,8 @@ def test_a_submitted_search_tests_its_winner(submit: Callable[..., list[str]]) -
         RECIPE, *SHORT, "--over", "optimizer.base_lr=log:0.1:4", "--trials", "2", "--seeds", "1", "--name", "s"
     )
     assert main(job) == 0
-    assert (RECIPE, 1, TEST_SCORE) in read_scores("s-best")
-    assert Path("home/experiments/s-best/laptop/s-best.md").exists()
+    assert (RECIPE, 1, TEST_SCORE) in read_scores("s")
+    assert Path("home/experiments/s/laptop/s.best.md").exists()
 
 
 @pytest.mark.slow

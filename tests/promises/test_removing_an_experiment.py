@@ -133,7 +133,7 @@ def test_the_definition_stays_until_no_profile_has_results(workspace: Workspace)
     workspace.do("run byol --name mine")
     workspace.do("run mine --profile other")
     before = workspace.show("mine", profile="other").numbers
-    workspace.do("clean mine --yes")
+    workspace.do("clean mine --profile laptop --yes")
     assert workspace.show("mine", profile="other").numbers == before
     assert [path.parent.name for path in workspace.home.glob("experiments/mine/*/mine.csv")] == ["other"]
     workspace.do("clean mine --profile other --yes")

@@ -110,7 +110,7 @@ def test_a_transform_is_never_executed(folder: Path) -> None:
 
 
 def test_unpacked_files_are_deleted(folder: Path) -> None:
-    source = Source(str(write_results(define({}))), "laptop")
+    source = Source(str(write_results(define({}))))
     source.unpack("theirs")
     assert list(folder.glob(f"tmp/*/{EXPERIMENT_FILE}"))
     del source
@@ -224,7 +224,7 @@ def test_any_key_may_have_any_type(value: object) -> None:
 
 def test_public_datasets_cannot_be_redefined() -> None:
     datasets = {"imagenet": CUSTOM_DATASET, "other": asdict(dataset_facts("digits")), "birds": CUSTOM_DATASET}
-    source = Source(str(write_results(define({}, datasets=datasets))), "laptop")
+    source = Source(str(write_results(define({}, datasets=datasets))))
     source.unpack("theirs")
     with assume_datasets(source.datasets):
         assert dataset_facts("birds").is_custom

@@ -12,9 +12,9 @@ import pandas as pd
 import pytest
 
 from harness.cli import main
+from harness.config.default_names import sign_command
 from harness.config.expand import expand_table
 from harness.config.experiment import Experiment
-from harness.config.options import modify_experiment
 from harness.config.smoke_test import shorten_for_smoke_test
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -28,7 +28,7 @@ from harness.tracking.records import Record, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder, write_transformers_folder
 from tests.support.messages import mentions
-from tests.support.sweeps import declare, saved_file
+from tests.support.sweeps import declare, saved_file, without_hashes
 
 pytestmark = pytest.mark.usefixtures("without_mlflow")
 
@@ -127,9 +127,9 @@ def test_a_missing_file_is_reported_before_any_download(
 def test_names_and_lists_of_files_stay_short() -> None:
     """Check that three encoders do not all get into the name, and that a name with a dot is printed only once."""
     names = ["resnet50.tv_in1k", "resnet18.a1_in1k", "dinov2-small"]
-    assert modify_experiment(Experiment(), {"encoders": names}).name == "evaluate-3-encoders"
-    name = modify_experiment(Experiment(), {"encoders": names[:2]}).name
-    assert name == "evaluate-resnet50.tv_in1k-resnet18.a1_in1k"
+    three, name = (sign_command(Experiment(), {"encoders": some}).origin.default_name for some in (names, names[:2]))
+    assert without_hashes(three) == "evaluate-3-encoders"
+    assert without_hashes(name) == "evaluate-resnet18.a1_in1k-resnet50.tv_in1k"
     files = [*(Path("out", f"{name}.{ending}") for ending in ("numbers.tex", "csv")), Path("out/index.html")]
     report = Report({})
     report.add_files("written", files)

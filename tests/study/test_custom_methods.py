@@ -11,6 +11,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
+from harness.config.default_names import complete_name
 from harness.config.expand import expand_table
 from harness.config.labels import UNTRAINED_TITLE
 from harness.specs.pretraining import PretrainSpec
@@ -38,9 +39,9 @@ def subjects(sweep: str) -> list[PretrainSpec]:
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
-    name = "byol_r50_300ep-mine-weight"
     grid = ["--grid", "objective.settings.weight=0.005,1"]
     declare([*SWEEP, *grid])
+    name = complete_name("byol_r50_300ep-mine-weight")
     before = subjects(name)
     assert [one.objective.settings["weight"] for one in before] == [0.005, 1.0]
     assert all(one.model.predictor is None and one.objective.target == "online" for one in before)

@@ -15,6 +15,7 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
+from harness.config.default_names import complete_name
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.config.saving import save_experiment
@@ -31,6 +32,7 @@ from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 from tests.support.messages import mentions
+from tests.support.sweeps import find_file, without_hashes
 from tests.support.tiers import soak_except
 
 # the number of cells that one encoder of BYOL has in each table
@@ -151,7 +153,7 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     def execute(plan: Plan, *_: object) -> None:
         executed.extend(dict.fromkeys(planned.cells[0].partition(":")[2] for planned in plan.missing))
         if len(executed) == 2:
-            finish("3-with-mine", "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
+            finish(complete_name("3-with-mine"), "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
         raise KeyboardInterrupt
 
     monkeypatch.setattr(running, "_execute_with_ray", execute)
@@ -173,7 +175,7 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     legend = said.partition("|\n\n")[2].partition("\n\n")[0]
     assert legend.count("mine") == 1, "the legend says once that the encoder is imported"
     assert "harness prepare imagenet" not in said
-    rows = pd.read_csv(report_folder("imagenet") / "table3-with-mine.ours.csv")
+    rows = pd.read_csv(find_file(report_folder("imagenet"), "table3-with-mine", "ours.csv"))
     assert rows.query("Method == 'mine'").index.tolist() == [4, 10]
     assert rows["Caltech-101"][[0, 4]].tolist() == [94.2, 91.2], "BYOL's quoted number is in the same column"
 
@@ -186,8 +188,8 @@ def test_a_report_with_custom_rows_does_not_overwrite_the_paper_report(
     finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
     assert main(["report", "--pdf", "1a", "--encoder", "mine", "--profile", "imagenet"]) == 0
     (source,) = report_folder("imagenet").rglob("paper.tex")
-    assert source.parent.name == "paper-with-mine"
-    assert "70.0" in (source.parent / "tables" / "table1a-with-mine.tex").read_text(encoding="utf-8")
+    assert without_hashes(source.parent.name) == "paper-with-mine"
+    assert "70.0" in find_file(source.parent / "tables", "table1a-with-mine", "tex").read_text(encoding="utf-8")
 
 
 @pytest.mark.slow
@@ -208,9 +210,9 @@ def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: p
     assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
     said, warned = capfd.readouterr()
     depth, flat, mine = (line["run"] for line in json.loads(said))
-    assert mentions(depth, "depth", "table4b-with-mine", "(mine)")
-    assert mentions(flat, "linear", "table1a-with-flat-and-mine", "(flat)")
-    assert mentions(mine, "linear", "table1a-with-flat-and-mine", "(mine)")
+    assert mentions(without_hashes(depth), "depth", "table4b-with-flat-and-mine", "(mine)")
+    assert mentions(without_hashes(flat), "linear", "table1a-with-flat-and-mine", "(flat)")
+    assert mentions(without_hashes(mine), "linear", "table1a-with-flat-and-mine", "(mine)")
     dense, ablation = warned.splitlines()
     assert mentions(ablation, "table5b", "--encoder")
     assert mentions(dense, "table4b", "flat")
@@ -240,7 +242,7 @@ def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureF
     assert any(mentions(line, "My net", 48, 224) for line in capfd.readouterr().out.splitlines())
     assert main(["status", *options, "--json"]) == 0
     runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
-    assert any(mentions(run, "logistic", "table3-with-flat", "My net", "dtd") for run in runs)
+    assert any(mentions(without_hashes(run), "logistic", "table3-with-flat", "My net", "dtd") for run in runs)
 
 
 @pytest.mark.parametrize(

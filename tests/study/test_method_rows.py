@@ -33,6 +33,7 @@ from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
+from tests.support.sweeps import find_file, without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray", "without_mlflow")
@@ -225,11 +226,12 @@ def test_the_column_and_its_figure_show_the_methods_results(
     row = next(line for line in lines if line.startswith("| 256"))
     assert row.index("71.8") < row.index("64.3") < row.index("57.5")
     folder = report_folder("imagenet")
-    points = pd.read_csv(folder / "figure3a-with-mine.csv").dropna(subset="y").set_index(["series", "of", "x"])["y"]
+    figure = find_file(folder, "figure3a-with-mine", "csv")
+    points = pd.read_csv(figure).dropna(subset="y").set_index(["series", "of", "x"])["y"]
     assert points["Mine"].to_dict() == {("ours", 4096): 0.0, ("ours", 256): -2.5}
     assert points["BYOL", "paper", 256] == pytest.approx(71.8 - 72.5)
-    assert "figure3a-with-mine.svg" in (folder / f"table{table}.html").read_text()
-    assert [path.name for path in folder.iterdir() if "-with-mine." not in path.name] == ["harness.bib"]
+    assert f"{figure.stem}.svg" in (folder / f"table{table}.html").read_text()
+    assert [path.name for path in folder.iterdir() if "-with-mine-" not in path.name] == ["harness.bib"]
     frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index(["metric", "cell"])
     assert frame["value"][TOP1].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
 
@@ -259,7 +261,8 @@ def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd:
         (line,) = capfd.readouterr().err.splitlines()
         assert mentions(line, *names.split())
     assert saved_names() == []
-    assert Study(["5b", "17", "1a"], method=randaugment).selection.tables == ("1a-with-rand",)
+    (table,) = Study(["5b", "17", "1a"], method=randaugment).selection.tables
+    assert without_hashes(table) == "1a-with-rand"
     assert len(capfd.readouterr().err.splitlines()) == 2
 
 

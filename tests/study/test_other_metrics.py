@@ -138,13 +138,13 @@ def test_a_search_with_early_stopping_prefers_the_lowest_error(
     outcomes |= {0.1: 31.0, 0.2: 12.0, 0.3: "stopped", 0.4: 23.0}
     over = ["--over", "optimizer.base_lr=0.1,0.2,0.3,0.4", "--stop-early"]
     assert main(["search", RECIPE, "--evaluate", EVALUATION, *over, "--seeds", "1", "--name", "a"]) == 0
-    assert list_test_scores("a-best", ERROR) == [24]
+    assert list_test_scores("a", ERROR) == [24]
 
     report = REPORT(Study("a"))
-    (table,) = report.tables.values()
+    table = report.tables["a"]
     ranked = [table.numbers[str(row["cell"]), f"{EVALUATION}.valid.error"].ours for row in table.rows]
     assert ranked[:4] == [12, 23, 31, None]
-    (page,) = [file for file in report.files if file.suffix == ".html"]
+    (page,) = [file for file in report.files if file.name == "index.html"]
     assert "<dd><strong>12.0</strong>" in page.read_text()
     (stopped,) = [line for line in drawn[0].axes[0].lines if line.get_marker() == "x"]
     assert list(stopped.get_ydata()) == [1], "the top edge is the side of the high errors"

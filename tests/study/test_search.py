@@ -14,15 +14,16 @@ from matplotlib.figure import Figure
 import harness
 from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expand import expand_table
-from harness.config.experiment import find_experiment
+from harness.config.experiment import saved_names
 from harness.planning.plan import Plan
+from harness.reporting.markdown import render_markdown
 from harness.study.report import Report
+from harness.study.search import recall_experiment
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
-from tests.support.sweeps import declare, saved_file
+from tests.support.sweeps import declare, expand_named
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
 REPORT = Study.report
@@ -90,14 +91,14 @@ def scorers(
 
 def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
     """Return the learning rate and the seed of each training run of one method."""
-    table = expand_table(name, "laptop")
+    table = expand_named(name)
     specs = (one.pretraining for one in table.replicates if table.declared[one.cell].row == row)
     return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
 
 
 def count_trials(name: str) -> dict[str, str]:
     """Return the number of trials that the legend of an experiment states for each method."""
-    line = find_experiment(name).display.legend[0]
+    line = recall_experiment(name, "laptop").display.legend[0]
     whole_numbers = re.findall(r"(?<![\d.])\d+(?!\.?\d| - )", line)  # but not the 1 of `1 - tau`
     return dict(zip(re.findall("BYOL|SimCLR", line), whole_numbers, strict=True))
 
@@ -118,16 +119,17 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--seeds", "2"]
     assert main(command) == main(command) == 0
     assert list_trainings("a", BYOL) == list_trainings("a", SIMCLR)
-    assert list_trainings("a-best", BYOL) == [(0.1, 1), (0.1, 2)]
-    assert list_trainings("a-best", SIMCLR) == [(0.4, 1), (0.4, 2)]
-    assert expand_table("a-best", "laptop").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
-    assert re.findall(r"\d+", Study("a").plan().notes[-1]) == ["2", "2"], "two winners, with two seeds each"
-    assert count_trials("a-best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
-    legend = find_experiment("a-best").display.legend[0]
+    assert list_trainings("a.best", BYOL) == [(0.1, 1), (0.1, 2)]
+    assert list_trainings("a.best", SIMCLR) == [(0.4, 1), (0.4, 2)]
+    assert expand_named("a.best").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
+    later = Study("a", trials=20, over={"optimizer.base_lr": [0.3, 0.5]}).plan().notes[-1]
+    assert re.findall(r"\d+", later) == ["2", "2"], "two winners, with two seeds each"
+    assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
+    legend = recall_experiment("a.best", "laptop").display.legend[0]
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
-    trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
+    trials, best = map(render_markdown, REPORT(Study("a", source="results.json")).tables.values())
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
     assert legend in best
@@ -141,7 +143,7 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
 def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     baseline = f"{SIMCLR}-base_lr0.1"
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.4", "--baseline", baseline]) == 0
-    tested = Study("a-best").results().query(f"cell == '{BYOL}' and metric == 'linear_imagenet.top1'")
+    tested = Study("a").results().query(f"cell == '{BYOL}' and metric == 'linear_imagenet.top1'")
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
@@ -183,13 +185,13 @@ def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: d
 def test_best_trials_use_the_seeds_after_the_search_seeds() -> None:
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2", "--first-seed", "100", "--seeds", "1"]) == 0
     assert sorted(list_trainings("a", BYOL)) == [(0.1, 100), (0.2, 100)]
-    assert list_trainings("a-best", BYOL) == [(0.1, 101)]
+    assert list_trainings("a.best", BYOL) == [(0.1, 101)]
 
 
 def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) -> None:
     scorers[SIMCLR] = lambda _rate: None
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2"]) == 0
-    states = Study("a-best").results().groupby("cell")["state"].agg(set)
+    states = Study("a").results().query("experiment == 'a.best'").groupby("cell")["state"].agg(set)
     assert (states[BYOL], states[SIMCLR]) == ({"done"}, {"diverged"})
 
 
@@ -197,13 +199,13 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
 def test_the_legend_counts_the_trials_that_were_made() -> None:
     """Check a method that lacks the searched setting."""
     assert main(["search", *BOTH, *OVER[2:], "--trials", "3"]) == 0
-    assert count_trials("a-best") == {"BYOL": "3", "SimCLR": "1"}
+    assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "1"}
 
 
 @pytest.mark.usefixtures("executed")
 def test_the_best_combination_keeps_the_label_of_its_method() -> None:
     Study(method="simclr", labels={"simclr": "Theirs"}, over={"optimizer.base_lr": [0.1, 0.2]}, name="mine").run()
-    assert find_experiment("mine-best").display.labels == {"simclr": "Theirs"}
+    assert recall_experiment("mine.best", "laptop").display.labels == {"simclr": "Theirs"}
 
 
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:
@@ -220,8 +222,8 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     """Check that a search varies a parameter of a method's class, and that its best run keeps the method's recipe."""
     options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
     assert main(["search", "byol_r50_300ep", *options, "--trials", "3", "--seeds", "1", "--name", "mine"]) == 0
-    assert executed == [("mine", 3), ("mine-best", 1)]
-    specs = [m.pretraining for name, _ in executed for m in expand_table(name, "laptop").replicates if m.pretraining]
+    assert executed == [("mine", 3), ("mine.best", 1)]
+    specs = [m.pretraining for name, _ in executed for m in expand_named(name).replicates if m.pretraining]
     temperatures = {spec.objective.settings["temperature"] for spec in specs}
     assert len(temperatures) == 3
     assert min(temperatures) >= 0.3
@@ -229,21 +231,20 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
 
 
 def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[str, int]]) -> None:
-    command, name = ["search", "byol_r50_300ep", "--seeds", "1"], "byol_r50_300ep-base_lr-search"
-    assert main([*command, *OVER[:2], "--trials", "3"]) == 0
+    assert main(["search", "byol_r50_300ep", "--seeds", "1", *OVER[:2], "--trials", "3"]) == 0
+    (name,) = saved_names()
     assert main(["search", name, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
-    assert executed == [(name, 3), (f"{name}-best", 1), (name, 2), (f"{name}-best", 1)]
-    winner, _untrained = expand_table(f"{name}-best", "laptop").replicates
+    assert executed == [(name, 3), (f"{name}.best", 1), (name, 2), (f"{name}.best", 1)]
+    winner, _untrained = expand_named(f"{name}.best").replicates
     assert winner.pretraining.optimizer.base_lr >= 1
 
 
 @pytest.mark.usefixtures("executed")
-def test_a_sweep_with_the_name_of_the_winners_is_kept_as_an_earlier_definition() -> None:
-    declare(["sweep", "simclr_r50_300ep", "--name", "mine-best"])
-    before = saved_file("mine-best").read_text()
+def test_a_search_saves_one_experiment_and_returns_both_tables() -> None:
     found = harness.search("byol_r50_300ep", {"optimizer.base_lr": "log:0.1:1"}, trials=2, name="mine")
-    assert set(found["experiment"]) == {"mine", "mine-best"}
-    assert saved_file("mine-best").with_name("earlier-1.yaml").read_text() == before
+    assert set(found["experiment"]) == {"mine", "mine.best"}
+    assert saved_names() == ["mine"]
+    assert main(["sweep", "simclr", "--name", "mine.best"]) == 2
 
 
 @pytest.mark.slow
@@ -274,8 +275,7 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
-def test_a_winner_at_another_profile_says_where_it_was_chosen() -> None:
+def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
-    (layout,) = Study("a-best", profile="cifar10").selection.layouts.values()
-    (search,) = (line for line in layout.legend if mentions(line, 0.1, 0.2))
-    assert "laptop" in search
+    assert Study("a").selection.tables == ("a", "a.best")
+    assert Study("a", profile="cifar10").selection.tables == ("a",)

@@ -17,13 +17,11 @@ from harness.config.expand import expand_table
 from harness.launch.driver import make_run_context
 from harness.planning.site import read_site
 from harness.study.job import open_job, write_job
-from harness.study.search import declare_best
 from harness.tracking.mlflow_rows import describe_view
 from harness.tracking.records import Record, RunsFolder, snapshot_file
-from harness.tracking.results import Results
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import read_plan, read_weights, run_here
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare, expand_named, finish
 
 Capture = pytest.CaptureFixture[str]
 SETTINGS = ["--set", "schedule.epochs=3", "--set", "data.image_size=8", "--evaluate", "none"]
@@ -163,17 +161,14 @@ def test_snapshots_compete_in_a_table_of_the_paper(write: Callable[..., Record])
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("key")
-def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..., Record], runs: RunsFolder) -> None:
+def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
     study.save(study.plan().plan)
     (trials,) = study.selection.expansions
     finish(write, "epochs", dict.fromkeys(trials.cells, 50.0))
-    best = declare_best(study.experiments[0], trials, Results(runs))
-    winners = harness.Study(best)
-    winners.save(winners.plan().plan)
-    first, second = expand_table(best.name, "laptop").cells
-    finish(write, best.name, {first: 60.0, second: 70.0})
-    assert set(list_shown(best.name, TOP1)) == {second}
+    first, second = expand_named("epochs.best").cells
+    finish(write, "epochs.best", {first: 60.0, second: 70.0})
+    assert set(list_shown("epochs", TOP1)) == {second}
 
 
 @pytest.mark.slow

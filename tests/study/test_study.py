@@ -34,12 +34,12 @@ from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.datasets import forget_datasets
 from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare, find_file, finish, without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("folder")
 TOP1 = "linear_imagenet.top1"
-# with the name that `--set schedule.epochs=7` gives each
+# with the stem of the name that `--set schedule.epochs=7` gives each
 TARGETS = {
     "1a": "table1a-epochs7",
     "figure3a": "table16-epochs7",
@@ -97,9 +97,9 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
 
     assert main([command, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
     (expansion,) = listed.call_args.args[0]
-    assert (expansion.name, expansion.runs()) == (TARGETS[target], expected)
+    assert (without_hashes(expansion.name), expansion.runs()) == (TARGETS[target], expected)
     assert execute.called == (command in ("run", "smoke-test"))
-    assert set(saved_names()) == ({"saved", TARGETS[target]} if command == "run" else {"saved"})
+    assert set(saved_names()) == ({"saved", expansion.name} if command == "run" else {"saved"})
 
 
 @pytest.mark.slow
@@ -124,7 +124,7 @@ def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Call
             write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
     original, changed = (table for study in studies for table in study.report().tables.values())
     assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
-    assert mentions(Path("tables/built/imagenet/table1a-epochs100.md").read_text(), "epochs", 100)
+    assert mentions(find_file(Path("tables/built/imagenet"), "table1a-epochs100", "md").read_text(), "epochs", 100)
     assert not mentions(Path("tables/built/imagenet/table1a.md").read_text(), 100)
 
 

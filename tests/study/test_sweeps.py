@@ -12,6 +12,7 @@ import pytest
 from matplotlib.figure import Figure
 
 from harness.cli import main
+from harness.config.default_names import complete_name
 from harness.config.expand import expand_table
 from harness.config.experiment import find_experiment
 from harness.config.labels import title_settings
@@ -22,7 +23,7 @@ from harness.study.references import resolve_cell
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.messages import mentions
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare, finish, without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
@@ -54,7 +55,7 @@ def test_a_sweep_shares_runs_with_tables() -> None:
     used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
     assert used is not None
     declare(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5"])
-    keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", "byol_r50_300ep-tau_base")]
+    keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", complete_name("byol_r50_300ep-tau"))]
     # the pretraining and the linear evaluation of BYOL, and the evaluation of the untrained encoder
     assert len(keys[0] & keys[1]) == 3
 
@@ -97,8 +98,8 @@ def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
     """Check that a recipe can be used again after a sweep without a name and without varied settings."""
     for options in ([], ["--data", "digits"], GRID[:2]):
         declare(["sweep", "byol_r50_300ep", *options])
-    names = {path.name for path in (tmp_path / "experiments").glob("[!.]*")}
-    assert names == {f"byol_r50_300ep-{end}" for end in ("run", "digits", "tau_base")}
+    names = {without_hashes(path.name) for path in (tmp_path / "experiments").glob("[!.]*")}
+    assert names == {f"byol_r50_300ep-{end}" for end in ("run", "digits", "tau")}
 
 
 def test_the_yaml_of_a_plan_gives_the_same_sweep(capsys: pytest.CaptureFixture[str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import Mock
@@ -9,9 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expand import expand_experiment
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
+from harness.study.search import recall_experiment
 from harness.tracking.records import Record
 
 
@@ -28,9 +31,25 @@ def saved_file(name: str) -> Path:
     return experiments_folder() / name / EXPERIMENT_FILE
 
 
+def without_hashes(text: str) -> str:
+    """Return a text in which each default name is reduced to its stem."""
+    return re.sub(r"-[0-9a-f]{4}\b", "", text)
+
+
+def find_file(folder: Path, stem: str, ending: str) -> Path:
+    """Return the file of the only table or figure in a folder whose default name has this stem."""
+    (file,) = folder.glob(f"{stem}-????.{ending}")
+    return file
+
+
+def expand_named(name: str) -> ExpandedTable:
+    """Return the runs of a saved experiment, or of the final table of a search, with the laptop profile."""
+    return expand_experiment(recall_experiment(name, "laptop"), "laptop")
+
+
 def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
     """Record results for all runs of the given cells; the test result of a cell is its validation score plus 1."""
-    expansion = expand_table(sweep, "laptop")
+    expansion = expand_named(sweep)
     for replicate in expansion.replicates:
         if replicate.cell in validation:
             score = validation[replicate.cell] + replicate.seed

@@ -146,9 +146,7 @@ def test_each_account_writes_its_own_experiments_and_reads_all(
     with pytest.raises(TrackingError, match="MLFLOW_TRACKING_USERNAME"):
         Mlflow(server, read_site().home, "harness").send_files(sweep, {"planted.md": b"theirs"})
     assert main(["mlflow", "sync"]) == 0
-    assert (
-        Mlflow(server, tmp_path).read_experiments("laptop", pytest.fail)["rates"].copies.keys() == sweep.runs().keys()
-    )
+    assert Mlflow(server, tmp_path).read_experiments(pytest.fail)[-1].copies.keys() == sweep.runs().keys()
 
 
 @pytest.mark.timeout(600)

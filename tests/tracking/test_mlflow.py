@@ -436,7 +436,7 @@ def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytes
     assert main(SYNC) == 0
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "mlflow.db")
     mlflow = Mlflow(site.tracking_uri, site.home)
-    assert mlflow.read_experiments("laptop", pytest.fail)["rates"].copies.keys() == expansion.runs().keys()
+    assert mlflow.read_experiments(pytest.fail)[-1].copies.keys() == expansion.runs().keys()
     with raises_naming(TrackingError, site.tracking_uri) as refused:
         mlflow.send_rows(expansion, expansion, site.runs, pytest.fail)
     assert refused.value.__cause__ is None, "MLflow has not even tried"
@@ -550,7 +550,7 @@ def test_a_store_cannot_choose_where_artifacts_go(
     (own,) = find_runs(site, condition=IS_FILES_ROW)
     for tag, value in own.data.tags.items():
         client.set_tag(files.info.run_id, tag, value)
-    assert bool(Mlflow(uri, site.home).read_experiments("laptop", print)["rates"].definition) == (store == "database")
+    assert bool(Mlflow(uri, site.home).read_experiments(print)[-1].definition) == (store == "database")
 
 
 @pytest.mark.slow

@@ -69,7 +69,7 @@ def describe_changes(experiment: Experiment) -> str:
         values["dataset"] = experiment.data
     if experiment.evaluate_on:
         values["evaluation dataset"] = experiment.evaluate_on
-    fixed = replace_bfloat16(experiment.set)
+    fixed = replace_bfloat16(experiment.set, experiment.precision)
     for setting, title in title_settings(experiment, fixed).items():
         values[title] = value_to_label(fixed[setting])
     return describe_values(values)

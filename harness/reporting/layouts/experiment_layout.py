@@ -544,7 +544,7 @@ def _describe_encoders(expansion: ExpandedTable, pretrainings: Sequence[Pretrain
 def _describe_fixed_settings(expansion: ExpandedTable) -> str:
     """Describe the overrides that apply to all cells and that the rest of the caption does not mention."""
     experiment = expansion.experiment
-    fixed = replace_bfloat16(experiment.set)
+    fixed = replace_bfloat16(experiment.set, experiment.precision)
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
     titles = title_settings(experiment, unstated)
