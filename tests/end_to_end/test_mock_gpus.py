@@ -41,11 +41,15 @@ def prepare_jpeg_table(folder: Path, pause_s: float = 0.0) -> Checkout:
     return checkout
 
 
+def set_precision(checkout: Checkout, precision: str) -> None:
+    with edit_yaml(checkout.root / "experiments" / "profiles" / "laptop.yaml") as profile:
+        profile["precision"] = precision
+
+
 def make_bfloat16_checkout(folder: Path) -> Checkout:
     """Return a checkout whose profile has the precision of the profiles for GPUs."""
     checkout = Checkout(folder, epochs=1, cells={"byol": {}})
-    with edit_yaml(checkout.root / "experiments" / "profiles" / "laptop.yaml") as profile:
-        profile["precision"] = "bfloat16"
+    set_precision(checkout, "bfloat16")
     return checkout
 
 
@@ -74,9 +78,20 @@ def describe_machines(records: dict[str, Record]) -> dict[str, tuple[str, int]]:
     return {kind: (record.environment["device"], record.environment["world"]) for kind, record in records.items()}
 
 
-def test_a_table_from_jpegs_on_two_gpus_survives_a_crash(mock_cuda: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("precision", "compiles", "within"),
+    [
+        pytest.param("bfloat16", True, 3e-3, id="as in the paper's tables"),
+        pytest.param("float32", False, 1e-4, id="float32", marks=pytest.mark.soak),
+    ],
+)
+def test_a_table_from_jpegs_on_two_gpus_survives_a_crash(
+    precision: str, compiles: bool, within: float, mock_cuda: Path, tmp_path: Path
+) -> None:
     checkout = prepare_jpeg_table(tmp_path, pause_s=5.0)
-    command = checkout.command("run", *TABLE, HARNESS_DEVICES="2", **describe_gpus(mock_cuda))
+    set_precision(checkout, precision)
+    variables = describe_gpus(mock_cuda) | {"HARNESS_DEVICES": "2", "HARNESS_COMPILE": str(int(compiles))}
+    command = checkout.command("run", *TABLE, **variables)
     with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as driver:
         checkpoint, *_ = driver.until(lambda: list(checkout.home.glob("runs/*/*/checkpoints/checkpoint-*.pt")))
         os.kill(read_lease(checkpoint.parents[1]).pid, signal.SIGSEGV)  # the other rank waits in a collective
@@ -93,8 +108,9 @@ def test_a_table_from_jpegs_on_two_gpus_survives_a_crash(mock_cuda: Path, tmp_pa
     assert (checkpoint.parents[2] / "attempt-2").exists()
     on_cpu = compute_on_cpu(checkout, "run", *TABLE)
     for record in found.values():
+        assert (record.spec["precision"], record.environment["compiled"]) == (precision, compiles)
         assert len(read_losses(on_cpu, record.key)) > 1
-        check_against_cpu(record.key, RunsFolder(checkout.home / "runs"), on_cpu, within=1e-4)
+        check_against_cpu(record.key, RunsFolder(checkout.home / "runs"), on_cpu, within)
 
 
 def plant_once(checkout: Checkout, marker: Path, fault: str) -> None:

@@ -140,6 +140,19 @@ int ncclBcast(void *tensor, size_t count, Type type, int root, Communicator *gro
 #define ADD_NUMBERS(Number) \
   for (size_t i = 0; i < count; i++) ((Number *)total)[i] += ((const Number *)tensor)[i]
 
+/* A bfloat16 is the upper half of a float. */
+typedef union {
+  uint32_t bits;
+  float value;
+} Float;
+
+static uint16_t add_bfloat16(uint16_t first, uint16_t second) {
+  Float sum = {.bits = (uint32_t)first << 16};
+  sum.value += (Float){.bits = (uint32_t)second << 16}.value;
+  uint32_t is_odd = sum.bits >> 16 & 1;
+  return (sum.bits + 0x7fff + is_odd) >> 16; /* round to the nearest number, and ties to even */
+}
+
 static int add_tensor(void *total, const void *tensor, size_t count, Type type) {
   switch (type) {
     case INT8: ADD_NUMBERS(int8_t); return SUCCESS;
@@ -148,6 +161,11 @@ static int add_tensor(void *total, const void *tensor, size_t count, Type type) 
     case INT64: ADD_NUMBERS(int64_t); return SUCCESS;
     case FLOAT32: ADD_NUMBERS(float); return SUCCESS;
     case FLOAT64: ADD_NUMBERS(double); return SUCCESS;
+    case BFLOAT16:
+      for (size_t i = 0; i < count; i++) {
+        ((uint16_t *)total)[i] = add_bfloat16(((uint16_t *)total)[i], ((const uint16_t *)tensor)[i]);
+      }
+      return SUCCESS;
     default: return INVALID_ARGUMENT;
   }
 }
