@@ -156,8 +156,17 @@ test: .venv/dev .venv/ffcv ## test everything that affects results, and make a s
 test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also a full-length table, and faults, clusters, servers and browsers
 	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "not (soak or calibrate or cluster)"
 
-soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [FAULT_SEEDS="0 1"]
+# pip users and ARM machines get this torch. On PYTHONPATH, the folder hides the torch of .venv.
+.venv/newest/ready: .venv/ready tools/torch/newest.txt
+	@echo "setup: installing the newest torch for the tests on mock GPUs"
+	@rm -rf $(@D)
+	@.venv/bin/uv pip install --quiet --python .venv/bin/python --target $(@D) --no-deps --require-hashes --no-cache \
+	  -r tools/torch/newest.txt
+	@touch $@
+
+soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaustive and random tests, the mock GPUs with the newest torch, and a sweep under random faults [FAULT_SEEDS="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
+	@PYTHONPATH="$(CURDIR)/.venv/newest" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(FAULT_SEEDS),--seed $(FAULT_SEEDS))
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep] [CLUSTER_DEBIAN=bookworm]

@@ -11,16 +11,16 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sysconfig
 from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib.metadata import distributions
+from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support import STARTUP_FOLDER
 
 SOURCES = Path(__file__).parent
-CUDA_HEADERS = Path(sysconfig.get_path("platlib"), "triton", "backends", "nvidia", "include")
+CUDA_RUNTIMES = ("nvidia-cuda-runtime-cu12", "nvidia-cuda-runtime")  # the packages for CUDA 12 and 13
 LIBRARY = "libcuda.so.1"
 
 
@@ -43,15 +43,16 @@ def find_missing_requirement() -> str | None:
     """Return what this machine lacks for the mock runtime; None if nothing."""
     if not shutil.which("cc"):
         return "a C compiler"
-    if not any(distributions(name="nvidia-cuda-runtime-cu12")):
-        return "torch for CUDA 12"
+    if not any(any(distributions(name=name)) for name in CUDA_RUNTIMES):
+        return "torch for CUDA"
     return None
 
 
 def install_mock_cuda(folder: Path) -> None:
     """Build the library, and put it into `folder` with all else that a process needs."""
     folder.mkdir(parents=True, exist_ok=True)
-    options = ["-O1", "-shared", "-fPIC", "-pthread", f"-Wl,-soname,{LIBRARY}", f"-I{CUDA_HEADERS}"]
+    headers = Path(find_spec("triton").origin).parent / "backends" / "nvidia" / "include"
+    options = ["-O1", "-shared", "-fPIC", "-pthread", f"-Wl,-soname,{LIBRARY}", f"-I{headers}"]
     subprocess.run(["cc", *options, *SOURCES.glob("*.c"), "-ldl", "-o", folder / LIBRARY], check=True)
     (folder / "libnvidia-ml.so.1").unlink(missing_ok=True)
     (folder / "libnvidia-ml.so.1").symlink_to(LIBRARY)

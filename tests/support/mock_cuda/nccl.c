@@ -104,6 +104,16 @@ int ncclCommInitRankConfig(Communicator **created, int world, UniqueId id, int r
   return SUCCESS;
 }
 
+int ncclCommCount(Communicator *group, int *world) {
+  *world = group->world;
+  return SUCCESS;
+}
+
+int ncclCommUserRank(Communicator *group, int *rank) {
+  *rank = group->rank;
+  return SUCCESS;
+}
+
 /* Show this rank's tensor to the others, and wait for theirs. */
 static int share_tensor(Communicator *group, Collective collective, const void *tensor, size_t bytes) {
   if (bytes > MOST_BYTES) return INVALID_ARGUMENT;
@@ -128,13 +138,17 @@ int ncclAllGather(const void *tensor, char *gathered, size_t count, Type type, C
   return SUCCESS;
 }
 
-int ncclBcast(void *tensor, size_t count, Type type, int root, Communicator *group) {
+int ncclBroadcast(const void *tensor, void *received, size_t count, Type type, int root, Communicator *group) {
   size_t bytes = count * BYTES_OF_TYPE[type];
   int error = share_tensor(group, BROADCAST, tensor, bytes);
   if (error) return error;
-  memcpy(tensor, group->slots[root].tensor, bytes);
+  memcpy(received, group->slots[root].tensor, bytes);
   wait_for_all(group);
   return SUCCESS;
+}
+
+int ncclBcast(void *tensor, size_t count, Type type, int root, Communicator *group) {
+  return ncclBroadcast(tensor, tensor, count, type, root, group);
 }
 
 #define ADD_NUMBERS(Number) \
@@ -193,5 +207,8 @@ int ncclCommGetAsyncError(Communicator *group, int *error) {
 
 SUCCEEDS(ncclGroupStart)
 SUCCEEDS(ncclGroupEnd)
+SUCCEEDS(ncclCommRegister)
+SUCCEEDS(ncclCommDeregister)
+SUCCEEDS(ncclCommRevoke)
 SUCCEEDS(ncclCommFinalize)
 SUCCEEDS(ncclCommDestroy)

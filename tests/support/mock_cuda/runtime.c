@@ -32,6 +32,8 @@
     return SUCCESS;                           \
   }
 #define CREATES_HANDLE(function) ANSWERS(function, void *, malloc(1))
+/* Give a function the name that it has in CUDA 12. */
+#define ALIAS(name, function) extern typeof(function) name __attribute__((alias(#function)));
 
 static long read_number(const char *variable) { return atol(getenv(variable)); }
 
@@ -91,7 +93,7 @@ int cuDevicePrimaryCtxGetState(int device, unsigned *flags, int *is_active) {
   return SUCCESS;
 }
 
-int cudaGetDeviceProperties_v2(struct cudaDeviceProp *properties) {
+int cudaGetDeviceProperties(struct cudaDeviceProp *properties) {
   *properties = (struct cudaDeviceProp){
       .totalGlobalMem = read_number("MOCK_GPU_BYTES"),
       .major = read_number("MOCK_GPU_CAPABILITY") / 10,
@@ -114,6 +116,8 @@ int cudaGetDeviceProperties_v2(struct cudaDeviceProp *properties) {
   return SUCCESS;
 }
 
+ALIAS(cudaGetDeviceProperties_v2, cudaGetDeviceProperties)
+
 static int find_attribute(enum cudaDeviceAttr attribute) {
   switch (attribute) {
     case cudaDevAttrComputeCapabilityMajor: return read_number("MOCK_GPU_CAPABILITY") / 10;
@@ -132,17 +136,22 @@ int cudaDeviceGetAttribute(int *value, enum cudaDeviceAttr attribute) {
 }
 
 ANSWERS(cudaGetDevice, int, current_device)
-ANSWERS(cudaDriverGetVersion, int, 12080)
+ANSWERS(cudaDriverGetVersion, int, 13020)
 ANSWERS(cudaDeviceCanAccessPeer, int, false)
 ANSWERS(cuDeviceGet, int, 0)
 ANSWERS(cuCtxGetCurrent, void *, has_context) /* any address but NULL */
 ANSWERS(cuDevicePrimaryCtxRetain, void *, has_context)
+ANSWERS(cuDeviceGetAttribute, int, false) /* torch asks only whether optional features are supported */
 SUCCEEDS(cuCtxSetCurrent)
 
-/* Torch asks for many functions of the driver at once. It calls only those that this file defines. */
+ANSWERS_ABOUT(cuGetErrorString, const char *, "the mock CUDA driver lacks this function")
+
+static int refuse(void) { return cudaErrorNotSupported; }
+
+/* Torch asks for many functions of the driver at once, and can do without those that this file does not define. */
 int cudaGetDriverEntryPoint(const char *name, void **function, unsigned long long flags, int *status) {
   *function = dlsym(RTLD_DEFAULT, name);
-  if (*function == NULL) *function = abort;
+  if (*function == NULL) *function = refuse;
   if (status != NULL) *status = cudaDriverEntryPointSuccess;
   return SUCCESS;
 }
@@ -170,6 +179,7 @@ static int launch(void) {
 #define LAUNCHES(function) \
   int function(void) { return launch(); }
 
+LAUNCHES(__cudaLaunchKernel)
 LAUNCHES(cudaLaunchKernel)
 LAUNCHES(cudaLaunchKernelExC)
 LAUNCHES(cuLaunchKernel)
@@ -208,11 +218,14 @@ ANSWERS(cudaOccupancyMaxActiveBlocksPerMultiprocessorWithFlags, int, 4)
 SUCCEEDS(cudaFuncSetAttribute)
 SUCCEEDS(__cudaPushCallConfiguration)
 SUCCEEDS(__cudaPopCallConfiguration)
+CREATES_HANDLE(__cudaGetKernel)
 CREATES_HANDLE(cuModuleLoadData)
 CREATES_HANDLE(cuModuleGetFunction)
 CREATES_HANDLE(cublasCreate_v2)
+CREATES_HANDLE(cublasLtCreate)
 ANSWERS_ABOUT(cublasGetMathMode, int, 0)
 SUCCEEDS(cublasSetMathMode)
+SUCCEEDS(cublasSetPointerMode_v2)
 SUCCEEDS(cublasSetStream_v2)
 SUCCEEDS(cublasSetWorkspace_v2)
 SUCCEEDS(cublasDestroy_v2)
@@ -329,7 +342,8 @@ int cudaDeviceGetStreamPriorityRange(int *least, int *greatest) {
 CREATES_HANDLE(cudaStreamCreateWithPriority)
 ANSWERS_ABOUT(cudaStreamGetPriority, int, 0)
 ANSWERS_ABOUT(cudaStreamIsCapturing, int, cudaStreamCaptureStatusNone)
-ANSWERS_ABOUT(cudaStreamGetCaptureInfo_v2, int, cudaStreamCaptureStatusNone)
+ANSWERS_ABOUT(cudaStreamGetCaptureInfo, int, cudaStreamCaptureStatusNone)
+ALIAS(cudaStreamGetCaptureInfo_v2, cudaStreamGetCaptureInfo)
 SUCCEEDS(cudaThreadExchangeStreamCaptureMode)
 SUCCEEDS(cudaStreamQuery)
 SUCCEEDS(cudaStreamWaitEvent)
