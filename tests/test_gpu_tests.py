@@ -50,6 +50,7 @@ def test_the_kernels_for_an_h100_can_be_built(mock_cuda: Path, tmp_path: Path) -
     assert {graph["kind"] for graph in graphs["step"]} == {"forward", "backward", "inference"}
     for graph in graphs["augmentation"] + graphs["step"]:
         assert set(graph["capabilities"]) == {90}, graph
+        assert not graph["mixes_orders"], "such reductions can corrupt gradients"
 
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="they run on this machine's GPU")

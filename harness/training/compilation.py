@@ -82,6 +82,9 @@ def compile_blocks(network: nn.Module, backend: Backend = "inductor", fills_batc
     """Compile each block of a network; with `fills_batches`, a small batch in eval mode needs no new kernels."""
     torch._dynamo.config.recompile_limit = RECOMPILE_LIMIT
     torch._dynamo.config.accumulated_recompile_limit = 8 * RECOMPILE_LIMIT
+    # Fusing a sum over rows with a sum over columns can corrupt gradients (pytorch issues 190796, 193061 and 195845).
+    # Inductor does it only for large tensors, so a comparison on a small batch may not notice.
+    torch._inductor.config.triton.mix_order_reduction = False
     for block in network.modules():
         if isinstance(block, COMPILED_BLOCKS):
             block.compile(fullgraph=True, dynamic=False, backend=backend)

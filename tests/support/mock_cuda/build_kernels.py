@@ -60,7 +60,8 @@ class KernelBuilder:
         with patch.object(CachingAutotuner, "precompile", build_kernel):  # which would also load the kernel on the GPU
             compile_fx_inner(graph, inputs, **options)
         kind = "backward" if options.get("is_backward") else "inference" if options.get("is_inference") else "forward"
-        self.graphs.append({"kind": kind, "capabilities": capabilities})
+        mixes_orders = torch._inductor.config.triton.mix_order_reduction  # a backward pass has another thread
+        self.graphs.append({"kind": kind, "capabilities": capabilities, "mixes_orders": mixes_orders})
         return make_boxed_func(lambda *_inputs: [allocate_like(output) for output in outputs])
 
 
