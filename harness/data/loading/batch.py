@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Generator, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -18,7 +21,8 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.targets import decode_labels
 from harness.specs.datasets import RecordType
 
-READ_AHEAD_IMAGES = 256  # the disk is asked for this many images beyond the batch that is being prepared
+READ_THREADS = 32  # they only wait for the storage, so their number does not depend on the CPU cores
+IMAGES_PER_READ_TASK = 8  # handing over a task takes more CPU time than reading an image
 
 # the height and width of the crops in pixels: one number for all views, or one for each view
 CropSize = int | tuple[int, ...]
@@ -70,14 +74,42 @@ def batch_requests(
 
 def fetch_batches(
     beton: Beton, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-) -> Iterator[BatchRequest]:
-    """Yield each of the `batch_requests` once its images match their checksums, while the disk fetches the next."""
-    beton.read_ahead(order[:READ_AHEAD_IMAGES])
-    later = order[READ_AHEAD_IMAGES:]
-    for request in batch_requests(beton, order, batch, size, draw_params):
-        beton.read_ahead(later[request.offset.start : request.offset.stop])
-        beton.verify(request.positions)
-        yield request
+) -> Generator[BatchRequest, None, None]:
+    """Yield each of the `batch_requests` once its images match their checksums, while threads read the next."""
+    with closing(read_ahead(beton, order)) as cached:
+        for request in batch_requests(beton, order, batch, size, draw_params):
+            for _ in request.positions:
+                next(cached)
+            beton.verify(request.positions)
+            yield request
+
+
+def read_ahead(beton: Beton, order: Integers) -> Generator[int, None, None]:
+    """Yield each position in `order` once its image is in the page cache, while threads read the next images.
+
+    Reads from network storage must overlap, because each takes milliseconds. `posix_fadvise` would need no threads, but
+    a file system may ignore it.
+    """
+    pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="reads")
+    begun: deque[tuple[Integers, Future[None] | None]] = deque()
+
+    def finish_oldest() -> Iterator[int]:
+        positions, reading = begun.popleft()
+        if reading is not None:
+            reading.result()
+        yield from positions.tolist()
+
+    try:
+        for start in range(0, len(order), IMAGES_PER_READ_TASK):
+            positions = order[start : start + IMAGES_PER_READ_TASK]
+            uncached = beton.find_uncached(positions)
+            begun.append((positions, pool.submit(beton.cache, uncached) if uncached else None))
+            if len(begun) > READ_THREADS:
+                yield from finish_oldest()
+        while begun:
+            yield from finish_oldest()
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
 
 
 @dataclass(frozen=True)

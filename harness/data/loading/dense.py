@@ -58,7 +58,7 @@ class DenseLoader:
     def _load_example(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
         at = int(order[place])
         position = int(self._positions[at])
-        self._beton.read_ahead(self._positions[at : at + 1])
+        self._beton.cache(self._beton.find_uncached(self._positions[at : at + 1]))
         self._beton.verify(self._positions[at : at + 1])
         pixels = decode_image(self._beton, position)
         return transform(place, int(self.numbers[at]), pixels, self._beton.target(position))

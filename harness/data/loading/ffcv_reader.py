@@ -16,7 +16,7 @@ import queue
 import threading
 import weakref
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
 from unittest.mock import patch
@@ -220,7 +220,7 @@ class PrefetchThread(EpochIterator):
     Creating the object starts the thread.
     """
 
-    def __init__(self, reader: FfcvReader, requests: Iterator[BatchRequest]) -> None:
+    def __init__(self, reader: FfcvReader, requests: Generator[BatchRequest, None, None]) -> None:
         self.reader, self.requests = reader, requests
         self.gpu = current_gpu()
         super().__init__(reader.loader, [])  # this call starts the thread, so every attribute must be set before it
@@ -246,6 +246,7 @@ class PrefetchThread(EpochIterator):
         except BaseException as error:
             self._put(error)
         finally:
+            self.requests.close()
             for pending in under_way:
                 wait(pending.futures)  # the worker threads may still be writing into the memory of this batch
 

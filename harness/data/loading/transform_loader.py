@@ -25,6 +25,7 @@ from harness.core.devices import can_pin_memory, is_accelerator
 from harness.core.errors import UserError
 from harness.core.parallel_map import start_daemon_call, usable_cores
 from harness.data.augmentation.custom_transform import CustomTransform
+from harness.data.loading.batch import read_ahead
 from harness.data.loading.loader import decode_image, open_beton
 from harness.data.storage.beton import Beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
@@ -101,10 +102,9 @@ class _TransformedImages(Dataset[list[Tensor] | Exception]):
         if not len(positions):  # the batch has fewer images than there are workers
             return []
         beton = open_beton(self._beton)
-        beton.read_ahead(positions)
         transform = self._transform
         examples = []
-        for epoch, position in zip(epochs.tolist(), positions.tolist(), strict=True):
+        for epoch, position in zip(epochs.tolist(), read_ahead(beton, positions), strict=True):
             examples.append(transform.make_views(read_picture(beton, position), epoch, int(beton.indices[position])))
         # the encoder converts them back, see `Renormalisation`
         usual_mean = transform.mean.new_tensor(IMAGENET_MEAN)[:, None, None]

@@ -12,6 +12,7 @@ import weakref
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -21,8 +22,10 @@ from numpy.typing import NDArray
 
 from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, retry_read
+from harness.data.storage.page_cache import PageCache
 
 Bytes = NDArray[np.uint8]
+Region = tuple[int, int]  # the start and the size of a part of the file, in bytes
 DAMAGE_REMEDY = (
     "if this is a copy in HARNESS_SCRATCH, it will be replaced; otherwise delete its folder and prepare it again"
 )
@@ -97,6 +100,7 @@ class Beton:
                 raise
             raise DataError(f"{path} cannot be read ({error})", self._remedy()) from error
         weakref.finalize(self, os.close, self._descriptor)
+        self._page_cache = PageCache(path, self.bytes.ctypes.data)
         header = self._read(HEADER_DTYPE, 0, 1)[0]
         self.encoding = self._read_encoding(header)
         samples = self._read(SAMPLE_DTYPE, SAMPLES_OFFSET, int(header["samples"]))
@@ -147,16 +151,19 @@ class Beton:
         start = self._target_starts[position]
         return self.bytes[start : start + self._target_sizes[position]].tobytes()
 
-    def read_ahead(self, positions: np.ndarray) -> None:
-        """Ask the system to fetch the images and targets at these positions from the disk, without waiting for them.
-
-        Otherwise the first use of an image waits for the disk, and also reads many neighbours that nobody needs.
-        """
-        if not hasattr(os, "posix_fadvise"):  # macOS lacks it
-            return
+    def find_uncached(self, positions: np.ndarray) -> list[Region]:
+        """Return the regions of these images, with their targets, that may not be in the page cache."""
         sizes = self.sizes[positions] + self._target_sizes[positions]  # a target directly follows its image
-        for start, size in zip(self.starts[positions].tolist(), sizes.tolist(), strict=True):
-            os.posix_fadvise(self._descriptor, start, size, os.POSIX_FADV_WILLNEED)
+        regions = zip(self.starts[positions].tolist(), sizes.tolist(), strict=True)
+        return [(start, size) for start, size in regions if not self._page_cache.holds(start, size)]
+
+    def cache(self, regions: Iterable[Region]) -> None:
+        """Read these regions into the page cache, with one request to the storage for each.
+
+        The memory map would make several requests, and also read many neighbours that nobody needs.
+        """
+        for start, size in regions:
+            retry_read(partial(os.pread, self._descriptor, size, start), self.path)
 
     def verify(self, positions: np.ndarray) -> None:
         """Raise DataError if the images or targets at these positions do not match their checksums.

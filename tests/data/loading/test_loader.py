@@ -26,12 +26,13 @@ from PIL import Image
 
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
-from harness.data.loading.batch import Batch, DrawViewParams, classifier_labels
+from harness.data.loading.batch import IMAGES_PER_READ_TASK, Batch, DrawViewParams, classifier_labels, read_ahead
 from harness.data.loading.loader import Loader, MemoryReader, PillowReader, decode_image
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, synthetic_samples
 from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write_beton
+from harness.data.storage.page_cache import PageCache
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, PRESENT
 from harness.specs.style import ViewStyle
@@ -213,7 +214,7 @@ def count_disk_bytes() -> int:
 def test_a_cold_disk_is_asked_only_for_the_wanted_images(
     back_end: str, tmp_path: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("harness.data.loading.batch.READ_AHEAD_IMAGES", 5)
+    monkeypatch.setattr("harness.data.loading.batch.READ_THREADS", 2)
     (sample,) = samples(1)
     padded = replace(sample, image=sample.image.ljust(40_000, b"\0"))
     path = tmp_path / "train.beton"
@@ -232,6 +233,32 @@ def test_a_cold_disk_is_asked_only_for_the_wanted_images(
     if not fetched:
         pytest.skip("the temporary folder is not on a disk")
     assert fetched < 1.2 * len(order) * len(padded.image)
+
+
+def test_reads_overlap_in_every_epoch(
+    loader: Loader, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Simulate storage that answers only when eight reads are waiting."""
+    waiting = threading.Barrier(8, timeout=60)
+    answered = []
+    monkeypatch.setattr(PageCache, "holds", lambda *_: False)
+    monkeypatch.setattr(os, "pread", lambda *_: answered.append(waiting.wait()))
+    order = np.arange(waiting.parties * IMAGES_PER_READ_TASK)
+    for _epoch in range(2):  # the second verifies no checksums, but its images may have left the page cache
+        answered.clear()
+        list(loader.batches(order, draw_params))
+        assert len(answered) == len(order)
+
+
+@pytest.mark.parametrize("is_writable", [True, False])
+def test_cached_images_are_read_again_only_if_the_system_may_be_hiding_its_cache(
+    is_writable: bool, photos: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "access", lambda *_: is_writable)
+    monkeypatch.setattr(os, "pread", read := Mock())
+    photos.read_bytes()
+    assert list(read_ahead(Beton(photos), np.arange(IMAGES))) == list(range(IMAGES))
+    assert len(read.call_args_list) == (0 if is_writable else IMAGES)
 
 
 @pytest.mark.parametrize("back_end", ["ffcv", "plain"])
