@@ -188,7 +188,7 @@ def compiler_warning(device: torch.device) -> str | None:
     missing = find_missing_compiler()
     if missing is None:
         return None
-    return f"not compiled (slower): {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
+    return f"{platform.node()} lacks {missing}; {COMPILER_REMEDY}"
 
 
 def find_missing_compiler() -> str | None:

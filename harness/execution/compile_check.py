@@ -52,6 +52,7 @@ from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
+MOST_EAGER_HOURS = 24  # GPU-hours; longer work does not fall back to eager mode, which takes about twice as long
 CHECK_VERSION = 2  # raise it when the check compares more, so that older verdicts are not trusted
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
 EVALUATION_IMAGES = 8  # per batch; few, because segmentation images are large
@@ -62,7 +63,8 @@ LEAST_UPDATES_IN_EPOCH = 16  # so that the compared steps, taken mid-training, c
 def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | None]:
     """Return whether a run compiles its networks and augmentation, and a note if it is slower than it could be.
 
-    All processes of a run call this function together, and get the same answer.
+    All processes of a run call this function together, and get the same answer. Raises ConfigError if the command's
+    work is long and one of them lacks a compiler, so that the run is retried on other nodes.
     """
     device = torch.device(context.device)
     is_gpu = can_compile_kernels(device) or compiler_warning(device) is not None
@@ -72,10 +74,12 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     if context.compiles is False or not spec.is_compiled:
         return False, None
     if context.compiles is None:
-        obstacle = compiler_warning(device) or _read_verdict(spec, context)
-        for note in gather_objects(obstacle):
-            if note is not None:
-                return False, note
+        for missing in gather_objects(compiler_warning(device)):
+            if missing is not None:
+                return False, _accept_eager_mode(missing, sum(context.compiled_hours.values()))
+        for cause in gather_objects(_read_verdict(spec, context)):
+            if cause is not None:
+                return False, _describe_eager_mode(cause)
     world, _ = world_and_rank()
     sizes = [getattr(spec, "model", None), spec.global_batch_size, spec.bn_batch_size, world]
     forget_other_code([_describe_check(spec, context), sizes])
@@ -91,11 +95,14 @@ def check_compilations(keys: Iterable[str], context: RunContext) -> list[str]:
 def check_compilation(key: str, context: RunContext) -> str | None:
     """Store a verdict for the compiled code of a run, unless there is one; return a note if it will not be compiled.
 
-    Raises UserError, and stores nothing, if the check cannot be completed.
+    Raises UserError, and stores nothing, if the check cannot be completed. Raises ConfigError in place of the note if
+    more than MOST_EAGER_HOURS of work would not be compiled.
     """
     device = torch.device(context.device)
+    if missing := compiler_warning(device):
+        return _accept_eager_mode(missing, sum(context.compiled_hours.values()))
     if not can_compile_kernels(device):
-        return compiler_warning(device)
+        return None
     find_prepared_datasets(Path(context.data))
     runs = context.runs_folder
     spec = read_training_spec(runs, read_spec(runs, key, RunSpec))
@@ -114,7 +121,22 @@ def check_compilation(key: str, context: RunContext) -> str | None:
             gc.collect()
             torch.cuda.empty_cache()
         write_json(path, {"code": _describe_check(spec, context), "differences": differences})
-    return _read_verdict(spec, context)
+    cause = _read_verdict(spec, context)
+    return _accept_eager_mode(cause, context.compiled_hours.get(key, 0.0)) if cause else None
+
+
+def _accept_eager_mode(cause: str, hours: float) -> str:
+    """Return a note that runs are not compiled; raise ConfigError if they would take too many GPU-hours for that."""
+    if hours > MOST_EAGER_HOURS:
+        problem = (
+            f"more than {MOST_EAGER_HOURS} GPU-hours of work cannot be compiled, and would be much slower: {cause}"
+        )
+        raise ConfigError(problem, "or set HARNESS_COMPILE=0 to accept the slower runs")
+    return _describe_eager_mode(cause)
+
+
+def _describe_eager_mode(cause: str) -> str:
+    return f"not compiled (slower): {cause}"
 
 
 def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
@@ -136,7 +158,7 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
     path = _verdict_file(spec, context)
     if not shared_path_exists(path):
         device = device_name(torch.device(context.device))
-        return f"not compiled (slower): compiled code is unchecked on {device}; HARNESS_COMPILE=1 compiles anyway"
+        return f"compiled code is unchecked on {device}; HARNESS_COMPILE=1 compiles anyway"
     try:
         differences = json.loads(path.read_text(encoding="utf-8"))["differences"]
     except (ValueError, KeyError, TypeError) as error:
@@ -145,7 +167,7 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
     if not faults:
         return None
     listed = ", ".join(f"{name} {difference:.2g}" for name, difference in faults.items())
-    return f"not compiled (slower): compiled code differs from eager mode ({listed}); delete {path} to check again"
+    return f"compiled code differs from eager mode ({listed}); delete {path} to check again"
 
 
 def _compare(key: str, spec: RunSpec, context: RunContext) -> compilation.Differences:

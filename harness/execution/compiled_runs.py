@@ -8,6 +8,7 @@ in the depth and width of one of our ResNets: their kernels do the same operatio
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from harness.specs.base import EncoderSpec, EndToEndSpec, EvaluationSpec, RunSpec, Spec
@@ -19,17 +20,17 @@ from harness.specs.pretraining import PretrainSpec
 SHALLOWER_RESNETS = {"resnet34": "resnet18", "resnet101": "resnet50", "resnet152": "resnet50", "resnet200": "resnet50"}
 
 
-def list_runs_to_check(keys: Iterable[str], specs: Mapping[str, Spec]) -> list[str]:
-    """Return one of these runs for each distinct compiled code; `specs` also holds their encoders and candidates."""
-    first_keys: dict[str, str] = {}
+def group_by_compiled_code(keys: Iterable[str], specs: Mapping[str, Spec]) -> list[list[str]]:
+    """Return the keys of these runs for each distinct compiled code; `specs` also has their encoders and candidates."""
+    groups = defaultdict[str, list[str]](list)
     for key in keys:
         run = specs[key]
         assert isinstance(run, RunSpec), "only runs are executed"
         spec = run.training_spec(specs)
         if spec.is_compiled:
             encoder = specs[spec.subject] if isinstance(spec, EvaluationSpec) else spec
-            first_keys.setdefault(json.dumps(describe_compiled_code(spec, encoder)), key)
-    return list(first_keys.values())
+            groups[json.dumps(describe_compiled_code(spec, encoder))].append(key)
+    return list(groups.values())
 
 
 def describe_compiled_code(spec: RunSpec, encoder: Spec) -> dict[str, object]:

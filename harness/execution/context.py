@@ -24,6 +24,8 @@ class RunContext:
         evaluated_on: for pretraining runs, by key, the dataset with classes on which their encoder will be evaluated.
         snapshot_epochs: for pretraining runs, by key, the epochs after which the encoder is kept.
         compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
+        compiled_hours: for each run whose compiled code is checked, by key, the predicted GPU-hours of all runs that
+            share this code.
         scratch: the folder on the node's own disk to which datasets are copied; if empty, they are read from `data`.
         recomputes: whether a pretraining run uses activation checkpointing in the encoder's blocks, which saves memory.
         smoke_test: whether to use a small part of the data, interrupt pretraining runs, and measure the time of a step.
@@ -44,6 +46,7 @@ class RunContext:
     evaluated_on: dict[str, str] = field(default_factory=dict)
     snapshot_epochs: dict[str, tuple[int, ...]] = field(default_factory=dict)
     compiles: bool | None = None
+    compiled_hours: dict[str, float] = field(default_factory=dict)
     scratch: str = ""
     recomputes: bool = False
     smoke_test: bool = False

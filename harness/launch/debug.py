@@ -45,7 +45,8 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
         require_gpu(context.device)
     if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray session, as in a notebook
         del os.environ["PYTHONBREAKPOINT"]
-    for note in check_compilations(list_compile_checks(plan, resources), context):
+    context = replace(context, compiled_hours=list_compile_checks(plan, resources))
+    for note in check_compilations(context.compiled_hours, context):
         say(note)
 
     queue = RunQueue(plan, site.runs)

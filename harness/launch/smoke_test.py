@@ -41,6 +41,7 @@ def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext
         smoke_test=True,
         smoke_test_starts=assign_images(runs),
         snapshot_epochs={},
+        compiled_hours={},
         silent_rank_s=RANK_TIMEOUT_S,
         checkpoint_seconds=0.0,
     )

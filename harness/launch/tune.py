@@ -119,12 +119,13 @@ def execute_plan(
             plan = _drop_runs_without_room(queue, site, nodes)
         gpus, resources = _choose_resources(plan, site, nodes, full_runs, say)
         write_specs(plan, site.runs)
-        context = make_run_context(plan, site)
+        checks = list_compile_checks(plan, resources)
+        context = replace(make_run_context(plan, site), compiled_hours=checks)
         if full_runs:
             context = adapt_context(context, plan.missing)
         setup = TrialSetup(context, folder, package_versions(), has_dashboard=dashboard)
-        if keys := list_compile_checks(plan, resources):
-            _check_compiled_code(keys, setup, gpus, say, faulty)
+        if checks:
+            _check_compiled_code(list(checks), setup, gpus, say, faulty)
 
         check_nodes = partial(_find_usable_nodes, site, folder, lambda _: None)
         searcher = PlanSearcher(queue, resources, setup, say, faulty, check_nodes)

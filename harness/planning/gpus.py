@@ -19,7 +19,7 @@ from pathlib import Path
 from harness.core.errors import ConfigError
 from harness.core.files import create_json_once
 from harness.core.text import pluralize
-from harness.execution.compiled_runs import list_runs_to_check
+from harness.execution.compiled_runs import group_by_compiled_code
 from harness.planning.cost import (
     REFERENCE_MACHINE,
     MachineSpeeds,
@@ -99,7 +99,7 @@ def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[s
         check_no_bfloat16(plan.missing)
     memory_gb = gpus.memory_gb or plan.speeds.machine.memory_gb
     counts = _choose_worker_counts(plan, site, gpus, memory_gb)
-    reference = MachineSpeeds(find_machine(REFERENCE_MACHINE, "the reference GPU"))
+    hours = _predict_reference_hours(plan.missing, plan)
 
     resources = {}
     for run in plan.missing:
@@ -110,17 +110,23 @@ def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[s
         cpus = max(1, int(share * (site.threads or gpus.cores_per_gpu)))
         recomputes = run.spec.is_pretraining and not _fits(plan, run, workers, memory_gb, recomputes=False)
         compiles = site.compiles
-        minutes = 60 * estimate_cost(run.spec, plan.specs, reference).device_hours
-        if compiles is None and minutes < COMPILED_FROM_MINUTES:
+        if compiles is None and 60 * hours[run.key] < COMPILED_FROM_MINUTES:
             compiles = False
         resources[run.key] = Resources(workers=workers, cpus=cpus, gpu=share, recomputes=recomputes, compiles=compiles)
     return resources
 
 
-def list_compile_checks(plan: Plan, resources: Mapping[str, Resources]) -> list[str]:
-    """Return the key of one missing run per code path that must pass a check before it is compiled."""
-    keys = [run.key for run in plan.missing if resources[run.key].gpu and resources[run.key].compiles is None]
-    return list_runs_to_check(keys, plan.specs)
+def _predict_reference_hours(runs: Sequence[PlannedRun], plan: Plan) -> dict[str, float]:
+    """Return the hours of each of these runs on the reference GPU, by key."""
+    reference = MachineSpeeds(find_machine(REFERENCE_MACHINE, "the reference GPU"))
+    return {run.key: estimate_cost(run.spec, plan.specs, reference).device_hours for run in runs}
+
+
+def list_compile_checks(plan: Plan, resources: Mapping[str, Resources]) -> dict[str, float]:
+    """Return the key of one missing run per code path that must pass a check, with the GPU-hours of all its runs."""
+    runs = [run for run in plan.missing if resources[run.key].gpu and resources[run.key].compiles is None]
+    hours = _predict_reference_hours(runs, plan)
+    return {keys[0]: sum(hours[key] for key in keys) for keys in group_by_compiled_code(hours, plan.specs)}
 
 
 def describe_gpus_per_run(resources: Collection[Resources]) -> str:

@@ -22,7 +22,7 @@ from harness.data.augmentation import augment
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import compile_check
 from harness.execution.compile_check import check_compilation, decide_compilation
-from harness.execution.compiled_runs import describe_compiled_code, list_runs_to_check
+from harness.execution.compiled_runs import describe_compiled_code, group_by_compiled_code
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import Stem
@@ -35,6 +35,7 @@ from harness.training import compilation
 from harness.training.state import TrainingState
 from tests.support.compilers import compile_correctly, negate_outputs, refuse_to_compile, use_compiler
 from tests.support.gpu import GPU
+from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import example_spec
 from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, mechanism_spec, pretrain_spec, supervised_spec
@@ -315,6 +316,21 @@ def test_a_gpu_without_a_c_compiler_is_named_and_not_checked(
     assert decide_compilation(tiny[0], place) == (False, note)
     assert list_verdicts(runs) == []
 
+    # the check may have passed on another node
+    with raises_naming(ConfigError, devices.COMPILER_REMEDY, "HARNESS_COMPILE=0"):
+        decide_compilation(tiny[0], replace(place, compiled_hours={"one": 15.0, "other": 15.0}))
+
+
+def test_wrong_numbers_stop_a_command_only_if_the_affected_runs_are_long(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compile_check, "_compare", lambda *_: {"gradient": 2.0})
+    monkeypatch.setattr(compile_check, "_compare_colours", lambda *_: 0.0)
+    key = write_spec(runs, tiny[0])
+    assert "gradient" in check_compilation(key, replace(place, compiled_hours={key: 20.0, "other": 1000.0}))
+    with raises_naming(ConfigError, "gradient", list_verdicts(runs)[0], "HARNESS_COMPILE=0"):
+        check_compilation(key, replace(place, compiled_hours={key: 30.0}))
+
 
 def _decide_without_compiler_on_rank_1(rank: int, place: RunContext) -> tuple[bool, str | None]:
     with patch.multiple(
@@ -328,7 +344,7 @@ def _decide_without_compiler_on_rank_1(rank: int, place: RunContext) -> tuple[bo
 
 @pytest.mark.slow
 def test_no_rank_compiles_if_one_cannot(place: RunContext) -> None:
-    assert run_on_two_ranks(_decide_without_compiler_on_rank_1, place) == [(False, "no gcc")] * 2
+    assert run_on_two_ranks(_decide_without_compiler_on_rank_1, place) == [(False, "not compiled (slower): no gcc")] * 2
 
 
 @pytest.mark.soak
@@ -364,7 +380,8 @@ def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny: Tiny)
         replace(byol, objective=replace(byol.objective, target="online")),
     ]
     specs: dict[str, Spec] = {run_key(spec): spec for spec in (byol, linear, *same, *other)}
-    assert list_runs_to_check(specs, specs) == [run_key(spec) for spec in (byol, linear, *other)]
+    groups = [[byol, *same[:3]], [linear, same[3]], *([spec] for spec in other)]
+    assert group_by_compiled_code(specs, specs) == [list(map(run_key, group)) for group in groups]
 
 
 @pytest.mark.parametrize("conventions", [{"mean": (0.5, 0.5, 0.5), "std": (1.0, 1.0, 1.0)}, {"inputs": "unit"}])
@@ -385,4 +402,4 @@ def test_fine_tuning_does_not_share_the_check_of_a_segmentation_with_the_same_im
     tuning = by_kind["finetune"]
     segmentation = replace(by_kind["segmentation"], subject=tuning.subject, crop=tuning.data.image_size)
     runs = {run_key(spec): spec for spec in (tuning, segmentation)}
-    assert list_runs_to_check(runs, specs | runs) == list(runs)
+    assert group_by_compiled_code(runs, specs | runs) == [[key] for key in runs]

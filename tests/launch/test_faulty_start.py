@@ -79,7 +79,7 @@ class FakeCluster:
         monkeypatch.setattr(cluster, "pin_to_node", str)
         monkeypatch.setattr(devices, "require_gpu", lambda _device: require_gpu("cpu"))
         monkeypatch.setattr(tune, "connect_to_ray", nullcontext)
-        monkeypatch.setattr(tune, "list_compile_checks", lambda *_: [])
+        monkeypatch.setattr(tune, "list_compile_checks", lambda *_: {})
         monkeypatch.setattr(tune, "_fit_tuner", self._finish_trials)
 
     def run(self, *profiles: str, **changes: int) -> Outcome:

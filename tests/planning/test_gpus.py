@@ -175,7 +175,7 @@ def test_short_runs_are_neither_compiled_nor_checked(planned: Planner, site: Sit
     gpus = ClusterGpus(1, 80)
     resources = predict_resources(plan, site, gpus)
     assert (resources[pretraining].compiles, resources[probe].compiles) == (None, False)
-    assert list_compile_checks(plan, resources) == [pretraining]
+    assert list(list_compile_checks(plan, resources)) == [pretraining]
     for switch in (True, False):
         resources = predict_resources(plan, replace(site, compiles=switch), gpus)
         assert {one.compiles for one in resources.values()} == {switch}

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -21,10 +22,13 @@ import ray.train.torch
 from ray import cloudpickle, tune
 
 from harness import Study
+from harness.core.errors import ConfigError
+from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
 from harness.specs.base import ENCODER_FILE, RunSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, read_spec
+from tests.support.messages import raises_naming
 from tests.wiring.small_runs import SmallRuns, describe_byol
 
 # With 256 images, a ResNet-50 fits on the large GPU, and on the small one only with activation checkpointing.
@@ -53,7 +57,10 @@ class DeclaredCluster:
         self.runs: list[Handed] = []
         self.checks: list[tuple[str, str]] = []  # the kind of each run whose compiled code is checked, and the device
         self._device = torch.device("cpu")
-        listed = [{"NodeID": str(number), "Alive": True, "Resources": node} for number, node in enumerate(nodes)]
+        listed = [
+            {"NodeID": str(number), "NodeManagerHostname": f"host-{number}", "Alive": True, "Resources": node}
+            for number, node in enumerate(nodes)
+        ]
         monkeypatch.setattr(ray, "init", lambda **_: None)
         monkeypatch.setattr(ray, "shutdown", lambda: None)
         monkeypatch.setattr(ray, "nodes", lambda: listed)
@@ -117,11 +124,12 @@ def _site(elsewhere: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_DATA", str(data))
 
 
-def start_study(batch: int, debug: bool = False) -> None:
+def start_study(batch: int, debug: bool = False, epochs: int = 40) -> None:
     """Start BYOL and its linear probe with the paper's encoder and image size, on the digits."""
     settings = {
         "model.encoder": "resnet50",
         "data.image_size": 224,
+        "schedule.epochs": epochs,
         "schedule.batch_size": batch,
         "schedule.bn_batch_size": batch,
         "precision": "bfloat16",
@@ -206,6 +214,25 @@ def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatc
         (worker,) = run.workers
         assert worker.threads == 3
         assert worker.gpu_share == 0.5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("debug", [False, True])
+def test_long_work_without_a_compiler_starts_only_if_the_user_accepts_eager_mode(
+    debug: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
+    monkeypatch.setattr("harness.execution.compile_check.check_compilation", check_compilation)
+    monkeypatch.setattr("harness.execution.compile_check.compiler_warning", lambda _: "no gcc")
+    monkeypatch.setattr("harness.launch.debug.list_local_gpus", lambda: [("GPU", LARGE_GPU_GB * 10**9, True)])
+    monkeypatch.setattr("harness.launch.debug.require_gpu", lambda _: None)
+    monkeypatch.setattr("harness.launch.debug.execute_run", Mock(side_effect=StudyEnded))
+    with raises_naming(ConfigError, "no gcc", "HARNESS_COMPILE=0"):
+        start_study(IMAGES_PER_GPU, debug, epochs=200_000)  # about 60 GPU-hours
+    assert not cluster.runs
+    start_study(IMAGES_PER_GPU, debug, epochs=20_000)
+    monkeypatch.setenv("HARNESS_COMPILE", "0")
+    start_study(IMAGES_PER_GPU, debug, epochs=200_000)
 
 
 def test_workers_without_gpus_get_gloo(monkeypatch: pytest.MonkeyPatch) -> None:
