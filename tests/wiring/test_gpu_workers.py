@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -72,7 +74,7 @@ class DeclaredCluster:
         monkeypatch.setattr(ray.train.torch, "get_device", lambda: self._device)
         monkeypatch.setattr(ray, "remote", self._build_task)
         monkeypatch.setattr(ray, "wait", lambda answers: (answers, []))
-        monkeypatch.setattr(ray, "get", lambda answers: answers)
+        monkeypatch.setattr(ray, "get", lambda task: task.result())
         monkeypatch.setattr("harness.execution.compile_check.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
         monkeypatch.setattr(ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "0"))
@@ -81,7 +83,14 @@ class DeclaredCluster:
 
     def _build_task(self, num_gpus: int = 0, **_: object) -> Callable:
         """Return a decorator like `ray.remote`; only a task that asks for a GPU is ever executed."""
-        return lambda function: SimpleNamespace(remote=function if num_gpus == 1 else None)
+
+        def execute(function: Callable, *arguments: object) -> Future:
+            assert num_gpus == 1
+            task = Future()
+            task.set_result(function(*arguments))
+            return task
+
+        return lambda function: SimpleNamespace(remote=partial(execute, function))
 
     def _note_check(self, key: str, context: RunContext) -> None:
         assert not self.runs, "every run needs the verdict"
