@@ -11,6 +11,7 @@ from typing import Any
 import ray.train
 import ray.train.torch
 import torch
+from ray.exceptions import RayTaskError
 from ray.train.backend import Backend
 from torch.distributed import DistError
 
@@ -168,7 +169,10 @@ def train_with_workers(
             raise RunInterruptedError from None
         if isinstance(error.controller_failure, NodeError):
             raise error.controller_failure from None
-        raise NodeError(describe_error(error.controller_failure), setup.read_nodes(name)) from None
+        cause = error.controller_failure
+        if isinstance(cause, RayTaskError):  # its own first line names only the worker's function
+            cause = cause.cause
+        raise NodeError(describe_error(cause), setup.read_nodes(name)) from None
     return report | {"nodes": setup.read_nodes(name)}
 
 

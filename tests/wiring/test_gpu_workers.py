@@ -22,11 +22,13 @@ from torch import Tensor, nn
 pytest.importorskip("ray.tune")
 import ray.train.torch
 from ray import cloudpickle, tune
+from ray.exceptions import RayTaskError
 
 from harness import Study
 from harness.core.errors import ConfigError
 from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
+from harness.launch.cluster import NodeError
 from harness.specs.base import ENCODER_FILE, RunSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, read_spec
@@ -242,6 +244,16 @@ def test_long_work_without_a_compiler_starts_only_if_the_user_accepts_eager_mode
     start_study(IMAGES_PER_GPU, debug, epochs=20_000)
     monkeypatch.setenv("HARNESS_COMPILE", "0")
     start_study(IMAGES_PER_GPU, debug, epochs=200_000)
+
+
+def test_an_error_while_the_workers_connect_keeps_its_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_DEVICES", "2")
+    DeclaredCluster([describe_node(2, LARGE_GPU_GB)], monkeypatch)
+    failure = RayTaskError("join", "Traceback (most recent call last):", RuntimeError("no network interface"))
+    trainer = Mock(fit=Mock(side_effect=ray.train.ControllerError(failure.as_instanceof_cause())))
+    monkeypatch.setattr(ray.train.torch, "TorchTrainer", lambda *_, **__: trainer)
+    with pytest.raises(NodeError, match="no network interface"):
+        start_study(batch=IMAGES_PER_GPU)
 
 
 def test_workers_without_gpus_get_gloo(monkeypatch: pytest.MonkeyPatch) -> None:
