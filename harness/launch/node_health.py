@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from harness.launch.cluster import Node, count_places
 from harness.planning.gpus import Resources
@@ -18,14 +18,19 @@ class NodeHealth:
 
     A node is faulty if runs that failed on it have finished elsewhere, and no run has finished on it since. A run with
     a bug fails everywhere, so it does not count against any node.
+
+    A hang counts against a group of nodes, some of which may be healthy. Retries therefore try other combinations.
     """
 
     def __init__(self) -> None:
         self._nodes_by_run = defaultdict[str, list[str]](list)
         self._runs_by_node = defaultdict[str, set[str]](set)
         self._finished: set[str] = set()
+        self._failed_groups: set[frozenset[str]] = set()
 
-    def note_failure(self, key: str, nodes: Iterable[str]) -> None:
+    def note_failure(self, key: str, nodes: Collection[str]) -> None:
+        if len(set(nodes)) > 1:
+            self._failed_groups.add(frozenset(nodes))
         for node in nodes:
             self._nodes_by_run[key].append(node)
             self._runs_by_node[node].add(key)
@@ -34,8 +39,9 @@ class NodeHealth:
         """Let a run that has made progress use all nodes again, so that it need not wait hours for another node."""
         self._nodes_by_run.pop(key, None)
 
-    def note_success(self, key: str, nodes: Iterable[str]) -> None:
+    def note_success(self, key: str, nodes: Collection[str]) -> None:
         self._finished.add(key)
+        self._failed_groups.discard(frozenset(nodes))
         for node in nodes:
             self._runs_by_node.pop(node, None)
 
@@ -44,10 +50,13 @@ class NodeHealth:
 
     def choose_nodes(self, key: str, resources: Resources, nodes: Mapping[str, Node]) -> dict[str, Node]:
         """Exclude faulty nodes and the nodes where this run has failed, as long as the run fits on the rest."""
+        suspects = [*self.list_faulty(), *self._nodes_by_run[key]]
+        suspects.sort(key=lambda node: sum(node in group for group in self._failed_groups), reverse=True)
         chosen = dict(nodes)
-        for suspect in (*self.list_faulty(), *self._nodes_by_run[key]):
+        for suspect in suspects:
             others = {node: own for node, own in chosen.items() if node != suspect}
-            if count_places(others.values(), resources) >= resources.workers:
+            fits = count_places(others.values(), resources) >= resources.workers
+            if fits and frozenset(others) not in self._failed_groups:
                 chosen = others
         return chosen
 

@@ -249,6 +249,10 @@ CASES = {
     "half of the nodes hang, and two nodes a run": Case(
         fault=Hang((0, 1, 2, 3)), faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 4, delay=1.25
     ),
+    # Every pair that Ray chooses first has a faulty node. Runs then wait for the first healthy pair that one finds.
+    "every other node hangs": Case(
+        fault=Hang((0, 2, 4, 6)), faulty=4, gpu_memory_gb=40, most_attempts=48 + 32 * 4, delay=40
+    ),
 }
 
 
