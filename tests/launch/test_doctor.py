@@ -149,27 +149,32 @@ def worker(monkeypatch: pytest.MonkeyPatch) -> Worker:
     return Worker("node1", gpu=0, threads=8, actor=SimpleNamespace(call=SimpleNamespace(remote=lambda call: call)))
 
 
-@pytest.mark.parametrize(("compiler", "missing"), [("", "C compiler"), ("cc", "headers")])
+@pytest.mark.parametrize(
+    ("compiler", "missing", "profile", "state"),
+    [("", "C compiler", "imagenet", "fail"), ("cc", "headers", "laptop", "warn")],
+)
 def test_a_node_that_cannot_compile_is_named_unless_compilation_is_off(
     compiler: str,
     missing: str,
+    profile: str,
+    state: str,
     worker: Worker,
     planned: Callable[..., Plan],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    plan = planned(expand_table("5b", "imagenet", seeds=1))
+    plan = planned(expand_table("5b", profile, seeds=1))
+    site = Site(home=tmp_path, data=tmp_path, tracking_uri="")
     if compiler:
         monkeypatch.setenv("CC", compiler)
     else:
         monkeypatch.delenv("CC", raising=False)
         monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("sysconfig.get_path", lambda *_, **__: str(tmp_path))
-    (finding,) = check_compiler([worker], plan)
-    assert (finding.state, finding.where) == ("warn", "node1")
+    (finding,) = check_compiler([worker], plan, site)
+    assert (finding.state, finding.where) == (state, "node1")
     assert mentions(finding.found, missing)
-    monkeypatch.setenv("HARNESS_COMPILE", "0")
-    assert check_compiler([worker], plan) == []
+    assert check_compiler([worker], plan, replace(site, compiles=False)) == []
 
 
 @pytest.mark.parametrize("file_system", ["tmpfs", "lustre", "nfs4"])

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
+from typing import Literal
 
 import ray
 import torch
@@ -16,7 +17,7 @@ import torch
 from harness.core.devices import COMPILER_REMEDY, find_missing_compiler, require_gpu
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes, pluralize
-from harness.execution.context import requested_compilation
+from harness.execution.compile_check import MOST_EAGER_HOURS
 from harness.launch.cluster import (
     Node,
     check_resources_fit,
@@ -30,7 +31,13 @@ from harness.launch.doctor.network import check_network
 from harness.launch.doctor.scratch import check_scratch
 from harness.launch.doctor.storage import check_storage
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
-from harness.planning.gpus import describe_lack_of_memory, predict_resources, summarize_gpus
+from harness.planning.gpus import (
+    Resources,
+    describe_lack_of_memory,
+    list_compile_checks,
+    predict_resources,
+    summarize_gpus,
+)
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.specs.datasets import find_prepared_datasets
@@ -61,7 +68,7 @@ def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
             workers = start_workers(site.threads)
             gpus = check_gpus(workers)
             yield from gpus
-            yield from check_compiler(workers, plan)
+            yield from check_compiler(workers, plan, site)
             storage = check_storage(workers, site)
             yield from storage
             if not any(finding.state == "fail" for finding in storage):
@@ -128,17 +135,20 @@ def _try_gpu(number: int) -> tuple[str, int, int]:
     return torch.cuda.get_device_name(), free, total
 
 
-def check_compiler(workers: Sequence[Worker], plan: Plan) -> list[Finding]:
-    """Check that each node with GPUs has what torch.compile needs, if a missing run would be compiled."""
-    is_needed = any(run.spec.training_spec(plan.specs).is_compiled for run in plan.missing)
-    if not is_needed or requested_compilation() is False:
+def check_compiler(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Finding]:
+    """Check that each node with GPUs has what torch.compile needs; only short work can continue without it."""
+    on_one_gpu = {run.key: Resources(workers=1, cpus=1, gpu=1.0) for run in plan.missing}
+    compiled_hours = list_compile_checks(plan, on_one_gpu)
+    if not compiled_hours or site.compiles is False:
         return []
+    is_required = site.compiles or sum(compiled_hours.values()) > MOST_EAGER_HOURS
+    state: Literal["fail", "warn"] = "fail" if is_required else "warn"
     remedy = f"{COMPILER_REMEDY}, or set HARNESS_COMPILE=0 to accept slower runs"
     calls = {worker: find_missing_compiler for worker in workers if worker.gpu == 0}
     answers, findings = ask_workers(calls, "compile", remedy)
     for worker, missing in answers.items():
         if missing:
-            findings.append(Finding("warn", "compile", worker.host, f"torch.compile lacks {missing}", remedy))
+            findings.append(Finding(state, "compile", worker.host, f"torch.compile lacks {missing}", remedy))
         else:
             findings.append(Finding("ok", "compile", worker.host, "found a C compiler and Python.h"))
     return merge_nodes(findings)
