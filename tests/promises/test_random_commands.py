@@ -1,48 +1,59 @@
-"""No sequence of commands shows a stale number in silence, loses a result, or counts one run as several seeds.
+"""No sequence of commands shows a stale number in silence, loses a result, or puts a number under a wrong label.
 
-tests/support/stress/random_commands.py has the commands and the rules. A failure prints the commands that led to it.
+tests/support/stress/random_commands.py has the commands, and command_model.py the general rules. A failure prints its
+seed and the commands that led to it.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from functools import partial
+import random
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
-from hypothesis.stateful import run_state_machine_as_test
 
+from harness.study import running
 from tests.support.stress.cheap_runs import CheapRuns
-from tests.support.stress.random_commands import Bench, RandomCommands
+from tests.support.stress.command_model import Bench, Truth
+from tests.support.stress.random_commands import RandomCommands
+
+STEPS = 20
+SEQUENCES = int(os.environ.get("HARNESS_SEQUENCES", "10"))
+FIRST_SEED = int(os.environ.get("HARNESS_FIRST_SEED", random.SystemRandom().randrange(10**9)))
+
+
+@pytest.fixture(scope="module")
+def truths() -> dict[object, Truth]:
+    return {}
 
 
 @pytest.fixture
-def bench(cheap_runs: CheapRuns, tmp_path: Path, data: Path) -> Iterator[Bench]:
-    made = Bench(tmp_path, data / "digits", cheap_runs)
-    yield made
-    print(f"{made.commands.total()} commands: {dict(made.commands)}")
+def bench(
+    cheap_runs: CheapRuns,
+    drawn: object,
+    truths: dict[object, Truth],
+    tmp_path: Path,
+    data: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> Bench:
+    """Execute the runs in this process; --debug would do so too, but does not save an experiment without a name."""
+    monkeypatch.setattr(running, "_execute_with_ray", running._execute_here)
+    return Bench(tmp_path, data / "digits", cheap_runs, truths)
 
 
 def test_a_few_random_commands_keep_the_rules(bench: Bench) -> None:
-    """Take each kind of step, because Hypothesis's first sequences would repeat one kind."""
-    machine = RandomCommands(bench)
-    machine.begin(seed=8)
-    for step in (machine.edit, machine.remove, machine.look, machine.repeat, machine.define, machine.remove):
+    commands = RandomCommands(bench, seed=44)
+    commands.begin()
+    for step in (commands.edit, commands.remove, commands.look, commands.repeat, commands.run_without_name):
         step()  # each step asserts the rules
     assert bench.truths, "no number was compared with that of a new results directory"
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(0)
-def test_many_random_commands_keep_the_rules(bench: Bench) -> None:
-    """Try new sequences each time; HARNESS_SEQUENCES sets their number."""
-    long = settings(
-        max_examples=int(os.environ.get("HARNESS_SEQUENCES", "20")),
-        stateful_step_count=20,
-        derandomize=False,
-        phases=[Phase.generate],  # shrinking would take hours
-        suppress_health_check=list(HealthCheck),
-    )
-    run_state_machine_as_test(partial(RandomCommands, bench), settings=long)
+@pytest.mark.parametrize("sequence", range(SEQUENCES))
+def test_many_random_commands_keep_the_rules(bench: Bench, sequence: int) -> None:
+    """Try new sequences each time. HARNESS_SEQUENCES sets their number, and HARNESS_FIRST_SEED repeats a failure."""
+    commands = RandomCommands(bench, FIRST_SEED + sequence)
+    commands.begin()
+    for _ in range(STEPS):
+        commands.take_step()

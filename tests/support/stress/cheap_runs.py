@@ -55,16 +55,15 @@ class CheapRuns:
         patch.setattr("harness.execution.transform_check.check_if_prepared", lambda *_: None)
 
     def pretrain(self, run: ActiveRun, spec: PretrainSpec) -> Record:
-        """Train in two halves, with a checkpoint and possibly a snapshot between them."""
+        """Train in two halves, with a checkpoint and the requested snapshots between them."""
         backbone = spec.describe_backbone()
         encoder = build_initial_backbone(backbone, run.runs) if backbone else build_encoder(run.runs, run.record.key)
         checkpoint = run.folder / CHECKPOINTS_FOLDER / "half"
         if not checkpoint.exists():
             initial = tensors_sha256(encoder.state_dict()) if spec.model.weights else ""
             state = self._train_half(run, spec, encoder, initial)
-            half = spec.schedule.epochs // 2
-            if half in run.context.snapshot_epochs.get(run.record.key, ()):
-                save_encoder(snapshot_file(run.folder, half), encoder)
+            for epoch in run.context.snapshot_epochs.get(run.record.key, ()):
+                save_encoder(snapshot_file(run.folder, epoch), encoder)
             checkpoint.parent.mkdir(exist_ok=True)
             checkpoint.write_text(state)
         self._train_half(run, spec, encoder, checkpoint.read_text())
@@ -76,7 +75,7 @@ class CheapRuns:
     def _train_half(self, run: ActiveRun, spec: PretrainSpec, encoder: Encoder, state: str) -> str:
         self._count_work()
         files = [(run.runs.run_folder(run.record.key) / name).read_bytes() for name in list_code_copies(spec)]
-        settings = spec.objective, spec.optimizer, spec.schedule, spec.seed
+        settings = spec.objective, spec.optimizer, spec.schedule, spec.data.views, spec.seed
         state = _hash(state, settings, files, _read_images(run), _read_code(TRAINING_CODE))
         with torch.no_grad():
             for parameter in encoder.parameters():

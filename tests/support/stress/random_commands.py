@@ -1,386 +1,458 @@
-"""A state machine that gives random commands, and checks general rules about the results after each of them.
+"""Give a random sequence of commands, which depends only on a seed.
 
-The model remembers only the command that last defined each experiment. The true numbers come from repeating these
-commands in a new results directory, with the present files.
+command_model.py has the rules that hold after every step. The rules here concern single commands.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
-from pathlib import Path
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from random import Random
-from unittest import mock
 
 import pandas as pd
 import pytest
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from harness.config.cells import is_before_training
-from harness.study.report import Report
-from tests.support.stress.cheap_runs import DIVERGING_LR, CheapRuns
-from tests.support.stress.workspace import (
-    CODE_FILES,
-    EDITABLE,
-    IMAGES,
-    METHOD,
-    TRANSFORM,
-    Answer,
-    Place,
-    Shown,
-    Workspace,
-    write_version,
+from tests.support.stress.cheap_runs import DIVERGING_LR
+from tests.support.stress.command_model import (
+    MOST_SEEDS,
+    REFUSED,
+    SNAPSHOT_EVERY,
+    TABLE,
+    Bench,
+    CommandModel,
+    Definition,
+    Words,
+    count_seeds,
 )
+from tests.support.stress.stated_facts import DETAILS_SUFFIX, LR_LABEL, UNTRAINED_LABEL
+from tests.support.stress.workspace import CODE_FILES, EDITABLE, IMAGES, METHOD, TRANSFORM, Answer, write_version
+from tests.support.stress.written_files import DEFAULT_PROFILE, PROFILES, Target, list_changed, read_tables
 
-NAMES = ("one", "two", "three", "four")  # an experiment refers only to earlier names, so that there is no cycle
-TABLE = "table5b"
-SNAPSHOT = "@20"
-MOST_SEEDS = 3
-INTERRUPTED = 130
+# An experiment refers only to earlier names, so that there is no cycle. A search `one` must not touch `one-best`.
+NAMES = ("one", "two", "one-best", "four")
+SNAPSHOT = f"@{SNAPSHOT_EVERY}"
 REDO = ("--redo-changed", "--yes")
+OTHER_EPOCHS = ("--set", "epochs=36")
+JITTER = "--set color_jitter_prob=0.7"
 TRAININGS = (
-    "byol",
-    "byol --grid lr=0.2,0.4",
-    f"{METHOD} --evaluate knn",
-    f"byol --set augmentations={TRANSFORM}",
-    f"byol --data {IMAGES} --set batch_size=32",
-    f"byol --grid lr=0.2,0.4,{DIVERGING_LR}",
-    "byol simclr --evaluate linear --evaluate knn",
+    "run byol",
+    "run byol --grid lr=0.2,0.4",
+    f"run {METHOD} --evaluate knn",
+    f"run byol --set augmentations={TRANSFORM}",
+    f"run byol --data {IMAGES} --set batch_size=32",
+    f"run byol --grid lr=0.2,0.4,{DIVERGING_LR}",
+    "run byol simclr --evaluate linear --evaluate knn",
+    "run byol simclr --grid batch_size=64,128",
+    f"run byol --grid augmentations=byol,remove_color,crop_only {JITTER}",
+    "run byol --grid width=1,2",
+    "search byol --over lr=log:0.1:1 --trials 2",
 )
-UNNAMED = ("sweep lr=0.2,0.4", "sweep lr=0.2,0.3", "sweep lr=0.2,0.4 --evaluate knn")  # with the same short name
-Truth = dict[Place, float] | None  # None if the commands are refused in a new results directory
-has_experiments = precondition(lambda machine: machine.definitions)
+TABLES = {
+    TABLE: f"run {TABLE} --cell byol,simclr,untrained",
+    "table1a-x": "run table1a --name table1a-x",
+    "table17-x": f"run table17 --cell byol_baseline,byol_remove_color,byol_crop_only {JITTER} --name table17-x",
+}
+UNNAMED = (  # several of them have the same stem
+    "sweep lr=0.2,0.4",
+    "sweep lr=0.2,0.3",
+    "sweep lr=0.2,0.4 --evaluate knn",
+    f"run {METHOD}",
+    "run table1a --evaluate knn",
+    "run table1a --evaluate linear --evaluate knn",
+    "run table1a --set epochs=30",
+    "run table1a --set evaluate.epochs=30",
+)
+# each display option, after the words that a command needs for it
+DISPLAY_OPTIONS = (
+    ("", ("--plus-minus", "std")),
+    ("", ("--wide",)),
+    ("", ("--label", f"untrained={UNTRAINED_LABEL}")),
+    ("lr=", ("--label", f"lr={LR_LABEL}")),
+    ("byol simclr", ("--baseline", "simclr", "--differences")),
+    ("byol simclr --grid", ("--matrix",)),
+)
 
 
-@dataclass(frozen=True)
-class Definition:
-    """The command that has defined an experiment.
+class RandomCommands:
+    """Takes random steps in a new results directory."""
 
-    Attributes:
-        words: the command without `options`, which choose seeds and snapshots but change no number.
-        source: the experiment whose encoder the command evaluates or continues, if any.
-        source_keys: the pretraining runs of that experiment, and of its sources, when the command was given.
-
-    """
-
-    words: tuple[str, ...]
-    options: Sequence[str]
-    source: str = ""
-    source_keys: frozenset[str] = frozenset()
-
-
-@dataclass
-class Bench:
-    """Holds what all sequences share: a folder, the prepared digits, the true numbers, and the count of commands."""
-
-    folder: Path
-    digits: Path
-    runs: CheapRuns
-    truths: dict[object, Truth] = field(default_factory=dict)
-    commands: Counter[str] = field(default_factory=Counter)
-
-
-class RandomCommands(RuleBasedStateMachine):
-    """Hypothesis chooses the kind of each step, and a seeded generator chooses the command and its arguments.
-
-    Hypothesis's own choices repeat the simplest value very often, which is too wasteful at a second per command.
-    """
-
-    def __init__(self, bench: Bench) -> None:
-        super().__init__()
-        self.bench = bench
-        self.random = Random(0)
-        self.workspace = Workspace(bench.folder / "checkout", bench.digits)
-        self.definitions: dict[str, Definition] = {}
-        self.shown: dict[str, Shown] = {}
-        self.retired: list[str] = []
-        self.default_names: dict[str, str] = {}  # by command
-        self.versions = dict.fromkeys(EDITABLE, 0)
-        for file in EDITABLE:
-            write_version(file, 0)
-
-    @initialize(seed=st.integers(0, 2**32))
-    def begin(self, seed: int) -> None:
-        """Start with experiments that depend on each other."""
+    def __init__(self, bench: Bench, seed: int) -> None:
         print(f"\n# a new results directory, seed {seed}")
-        self.random.seed(seed)
-        self.train(NAMES[0], interrupts=False)
-        self.random.choice([self.evaluate, self.continue_training])(NAMES[1])
-        self.random.choice([self.evaluate, self.train])(NAMES[2])
+        self.bench = bench
+        self.random = Random(seed)
+        self.model = CommandModel(bench)
+        self.retired: list[Target] = []  # experiments or run keys
+        self.default_names: dict[str, str] = {}  # by command
 
-    @rule()
+    def begin(self) -> None:
+        """Start with experiments that depend on each other."""
+        profile = self.random.choice(PROFILES)
+        self.train(Target(NAMES[0], profile), interrupts=False)
+        self.random.choice([self.evaluate, self.continue_training])(Target(NAMES[1], profile))
+        self.random.choice([self.evaluate, self.copy, self.train])(Target(NAMES[2], profile))
+
+    def take_step(self) -> None:
+        steps = [self.define, self.define, self.run_without_name, self.edit]
+        if self.model.definitions:
+            steps += [self.repeat, self.repeat, self.remove, self.look, self.look]
+        self.random.choice(steps)()
+
     def define(self) -> None:
-        name = self.random.choice(NAMES)
-        actions = [self.train, self.train, self.evaluate, self.evaluate, self.continue_training, self.train_table]
-        self.random.choice(actions if self._list_sources(name) else [self.train])(name)
+        target = Target(self.random.choice(NAMES), self.random.choice(PROFILES))
+        actions = [self.train, self.train, self.evaluate, self.evaluate, self.continue_training, self.copy]
+        self.random.choice([*actions, self.train_table, self.train_table])(target)
 
-    @rule()
-    def sweep_without_name(self) -> None:
-        """Check that a command keeps its default name, even after `clean`, and that no other command gets it."""
+    def run_without_name(self) -> None:
+        """Check that a default name depends on the command alone, and that no other command gets it."""
         command = self.random.choice(UNNAMED)
-        options = self._choose_seeds()
-        name = self._command(*command.split(), *options, "--dry-run").output.split()[1]
-        assert self.default_names.setdefault(command, name) == name
-        assert list(self.default_names.values()).count(name) == 1
-        with self._check_step([name]):
-            with mock.patch("harness.study.study._is_named", return_value=True):  # --debug would not save it
-                assert self._run(*command.split(), *options, interrupts=False).code == 0
-            self.definitions[name] = Definition(("run", "byol", *command.split()[1:], "--name", name), options)
+        definition = Definition(tuple(command.split()), self._choose_seeds())
+        if command not in self.default_names:
+            empty = self.bench.make_workspace("new")
+            name = _read_name(empty.run(*definition.words, "--dry-run"))
+            assert name not in self.default_names.values(), f"`{command}` has the name of another command, {name}"
+            self.default_names[command] = name
+        self._define(Target(self.default_names[command], self.random.choice(PROFILES)), definition)
 
-    @rule()
     def edit(self) -> None:
         """Edit a file or undo its edit, and sometimes follow the advice to repeat runs."""
-        commands = " ".join(word for definition in self.definitions.values() for word in definition.words)
+        model = self.model
+        commands = " ".join(word for definition in model.definitions.values() for word in definition.words)
         file = self.random.choice([file for file in EDITABLE if file in CODE_FILES or file in commands])
-        with self._check_step():
-            self.versions[file] = 1 - self.versions[file]
-            write_version(file, self.versions[file])
-            print(f"# {file} now has version {self.versions[file]}")
-        for name in self._list_warned():
-            self.random.choice([self.redo, self.repeat_command, lambda _name: None])(name)
+        with model.check_step():
+            model.versions[file] = 1 - model.versions[file]
+            write_version(file, model.versions[file])
+            print(f"# {file} now has version {model.versions[file]}")
+        for target in model.list_warned():
+            if target in model.definitions:
+                self.random.choice([self.redo, self.repeat_command, lambda _target: None])(target)
 
-    @has_experiments
-    @rule()
     def repeat(self) -> None:
-        self._choose(self.add_seeds, self.redo, self.repeat_command, self.redo_together, self.bring_up_to_date)
+        redoing = [self.redo, self.repeat_command, self.redo_together, self.bring_up_to_date]
+        self._choose(*redoing, self.change_seeds, self.change_seeds, self.try_other_profile, self.try_other_profile)
 
-    @has_experiments
-    @rule()
     def remove(self) -> None:
         actions = [self.clean, self.clean, self.clean_files, self.retire, self.remove_pretraining]
         self._choose(*actions, *(self.restore for _ in self.retired))
 
-    @has_experiments
-    @rule()
     def look(self) -> None:
-        self._choose(self.report, self.share)
+        self._choose(self.report, self.report, self.report_one_seed, self.share)
 
-    def _choose(self, *actions: Callable[[str], object]) -> None:
-        self.random.choice(actions)(self.random.choice(sorted(self.definitions)))
+    def _choose(self, *actions: Callable[[Target], object]) -> None:
+        self.random.choice(actions)(self.random.choice(list(self.model.definitions)))
 
     # Commands that start runs
 
-    def train(self, name: str, interrupts: bool = True) -> None:
-        words = ("run", *self.random.choice(TRAININGS).split(), "--name", name)
-        every = self.random.choice([SNAPSHOT[1:]] * 3 + ["0"])
-        self._define(name, words, [*self._choose_seeds(), "--snapshot-every", every], interrupts=interrupts)
+    def train(self, target: Target, interrupts: bool = True) -> None:
+        words = (*self.random.choice(TRAININGS).split(), "--name", target.name)
+        every = self.random.choice([SNAPSHOT_EVERY] * 3 + ["0"])
+        snapshots = ("--snapshot-every", every) if words[0] == "run" else ()
+        self._define(target, Definition(words, self._choose_seeds(), snapshots), interrupts=interrupts)
 
-    def train_table(self, _name: str) -> None:
-        self._define(TABLE, ("run", TABLE, "--cell", "byol,simclr,untrained"), self._choose_seeds())
+    def train_table(self, target: Target) -> None:
+        name = self.random.choice([TABLE, *TABLES])
+        self._define(Target(name, target.profile), Definition(tuple(TABLES[name].split()), self._choose_seeds()))
 
-    def evaluate(self, name: str) -> None:
-        source = self.random.choice(self._list_sources(name))
-        address = self._choose_cell(source) + self.random.choice(["", SNAPSHOT, "@all"])
-        words = ("evaluate", address, "--evaluate", self.random.choice(["linear", "knn"]), "--name", name)
-        self._define(name, words, self.random.choice([[], [], self._choose_seeds()]), source)
+    def evaluate(self, target: Target) -> None:
+        if source := self._choose_source(target):
+            address = self._choose_cell(source) + self.random.choice(["", SNAPSHOT, "@all"])
+            words = ("evaluate", address, "--evaluate", self.random.choice(["linear", "knn"]), "--name", target.name)
+            seeds = self.random.choice([(), self._choose_seeds()])
+            self._define(target, Definition(words, seeds, source=source))
 
-    def continue_training(self, name: str) -> None:
-        source = self.random.choice(self._list_sources(name))
-        address = self._choose_cell(source) + self.random.choice(["", SNAPSHOT])
-        words = ("run", "byol", "--set", f"weights={address}", "--name", name)
-        self._define(name, words, ["--snapshot-every", SNAPSHOT[1:]], source)
+    def continue_training(self, target: Target) -> None:
+        if source := self._choose_source(target):
+            address = self._choose_cell(source) + self.random.choice(["", SNAPSHOT])
+            words = ("run", "byol", "--set", f"weights={address}", "--name", target.name)
+            self._define(target, Definition(words, (), ("--snapshot-every", SNAPSHOT_EVERY), source))
 
-    def repeat_command(self, name: str, interrupts: bool = True) -> Answer:
-        definition = self.definitions[name]
-        return self._define(name, definition.words, definition.options, definition.source, interrupts, redo=True)
+    def copy(self, target: Target) -> None:
+        """Run a saved experiment with other epochs under another name."""
+        original = self._choose_source(target)
+        if not original or original.name == TABLE:
+            return
+        definition = self.model.definitions[original]
+        if definition.is_self_contained and OTHER_EPOCHS[1] not in definition.words:
+            changes = (*OTHER_EPOCHS, "--name", target.name)
+            seeds = self._choose_seeds() or ("--seeds", "1")  # a copy would otherwise have the original's seeds
+            copied = replace(definition, words=(*definition.words[:-2], *changes), seeds=seeds)
+            self._define(target, copied, ("run", *self._address(original), *changes, *copied.seeds))
 
-    def add_seeds(self, name: str) -> None:
-        with self._check_step([name]):
-            self._run(*self._name_in_command(name), *self._choose_seeds())
+    def repeat_command(self, target: Target, interrupts: bool = True) -> Answer:
+        return self._define(target, self.model.definitions[target], interrupts=interrupts, redo=True)
 
-    def redo(self, name: str) -> None:
-        with self._check_step([name, *self._list_warned()]):
-            self._run(*self._name_in_command(name), *REDO)
+    def change_seeds(self, target: Target) -> None:
+        """Run more or fewer seeds, by the experiment's name or by its full command."""
+        definition = replace(self.model.definitions[target], seeds=self._choose_seeds())
+        before = self.model.shown[target].frame
+        if self.random.random() < 0.5:
+            self._define(target, definition)
+        else:
+            with self.model.check_step([target], may_lose=[target]):
+                self._run(target, (*self._run_by_name(target), *definition.seeds))
+        if definition.is_self_contained and set(before["state"]) == {"done"}:
+            assert set(self.model.shown[target].frame["seed"]) >= set(before["seed"]), f"{target} has dropped seeds"
 
-    def redo_together(self, _name: str) -> None:
-        names = [name for name in reversed(NAMES) if name in self.definitions]
-        with self._check_step([*names, *self._list_warned()]):
-            self._run("run", *names, *REDO)
+    def try_other_profile(self, target: Target) -> None:
+        """Check that running an experiment at another profile changes nothing about its first table."""
+        definition = self.model.definitions[target]
+        if not definition.is_self_contained or self.repeat_command(target, interrupts=False).code:
+            return
+        with self.model.check_step([target]):
+            self.model.command("report", *self._address(target))
+        (profile,) = set(PROFILES) - {target.profile}
+        other = replace(definition, seeds=self._choose_seeds())
+        self._define(Target(target.name, profile), other, displays=False)
+        with self.model.check_step([target]):
+            self._check_nothing_changes(target, ("report", *self._address(target)))
+            if target.name != TABLE:
+                assert self.model.command("report", target.name).code == REFUSED, "the profile is ambiguous"
 
-    def bring_up_to_date(self, name: str) -> None:
+    def redo(self, target: Target) -> None:
+        with self.model.check_step([target], may_lose=[target, *self.model.list_warned()]):
+            self._run(target, (*self._run_by_name(target), *REDO))
+
+    def redo_together(self, target: Target) -> None:
+        targets = [Target(name, target.profile) for name in reversed(NAMES)]
+        targets = [one for one in targets if one in self.model.definitions]
+        if targets:
+            with self.model.check_step(targets, may_lose=[*targets, *self.model.list_warned()]):
+                self._start("run", *(one.name for one in targets), "--profile", target.profile, *REDO)
+
+    def bring_up_to_date(self, target: Target) -> None:
         """Repeat the commands that lead to an experiment. Warning about everything must not satisfy the rules."""
-        lineage = self._list_lineage(name)
-        if lineage and all(self.repeat_command(one, interrupts=False).code == 0 for one in lineage):
-            assert self.shown[name].numbers
-            assert not self.shown[name].warnings, "a warning stays after everything has been repeated"
-
-    # Other commands
-
-    def report(self, name: str) -> None:
-        """Check the written table, which is built from MLflow's copies of the records."""
-        with self._check_step():
-            caption = [] if name == TABLE else self.random.choice([[], ["--caption", "Saved with the experiment."]])
-            answer = self._command("report", name, *caption)
-        assert answer.code == 0
-        assert answer.warnings or not self.shown[name].warnings
-        if not self.shown[name].numbers:  # the files may be kept from other settings
-            return
-        folder = "tables/built/laptop" if name == TABLE else f"home/experiments/{name}/laptop"
-        details = pd.read_csv(self.workspace.root / folder / f"{name}.details.csv").dropna(subset="ours")
-        frame = self.shown[name].frame.dropna(subset="value")
-        for row in details.itertuples():
-            seeds = frame[(frame["cell"] == row.cell) & (frame["metric"] == row.metric)]
-            assert (row.seeds, row.ours) == (len(seeds), pytest.approx(seeds["value"].mean(), abs=0.01))
-
-    def share(self, name: str) -> None:
-        """Check that a colleague sees the same numbers in an exported file or in MLflow."""
-        from_mlflow = self.random.random() < 0.5
-        source = f"sqlite:///{self.workspace.home}/mlflow.db" if from_mlflow else "results.json.gz"
-        with self._check_step():
-            answer = self._command("mlflow", "sync") if from_mlflow else self._command("export", "results")
-        if answer.code:
-            return
-        assert self._command("report", name, "--from", source).code == 0
-        for one, shown in self.shown.items():
-            theirs = self.workspace.show(one, source=source).numbers
-            if one == TABLE:  # a file shows every finished seed, also those of other experiments
-                theirs = {place: value for place, value in theirs.items() if place in shown.numbers}
-            assert theirs == shown.numbers, f"{one} differs in {source}"
-
-    def clean(self, name: str) -> None:
-        with self._check_step([name]):
-            assert self._command("clean", name, "--yes").code == 0
-            del self.definitions[name]
-        listed = [line.split()[0] for line in self._command("list", "experiments").output.splitlines()]
-        names = {*NAMES, *self.default_names.values()}
-        assert set(listed) & names == self.definitions.keys() - {TABLE}, f"{name} is still listed"
-
-    def clean_files(self, _name: str) -> None:
-        with self._check_step():
-            assert self._command("clean", *self.random.choice([[], ["--snapshots"], ["--states"]]), "--yes").code == 0
-
-    def retire(self, name: str) -> None:
-        with self._check_step([name]):
-            if self._command("clean", "--retire", name, "--reason", "a test").code == 0:
-                self.retired.append(name)
-
-    def remove_pretraining(self, name: str) -> None:
-        key = self.random.choice(sorted(self._list_keys(name)))
-        deletes = self.random.random() < 0.3
-        words = [key, "--yes"] if deletes else ["--retire", key, "--reason", "a test"]
-        with self._check_step(self._list_users({key})):
-            if self._command("clean", *words).code == 0 and not deletes:
-                self.retired.append(key)
-
-    def restore(self, _name: str) -> None:
-        name = self.retired.pop(self.random.randrange(len(self.retired)))
-        keys = self._list_keys(name) if name in self.definitions else {name}
-        with self._check_step(self._list_users(keys)):  # the snapshots of an unfinished repetition are set aside
-            self._command("clean", "--restore", name)
-
-    # The rules that hold after every step
-
-    @contextmanager
-    def _check_step(self, named: Collection[str] = ()) -> Iterator[None]:
-        """Check all experiments after a step, which may take results only from the `named` experiments."""
-        before = self.shown
-        yield
-        self.shown = {name: self.workspace.show(name) for name in self.definitions}
-        for name, shown in self.shown.items():
-            if name in before and name not in named:
-                lost = before[name].numbers.items() - shown.numbers.items()
-                assert not lost, f"{name} has lost results"
-            if shown.numbers and not shown.warnings:
-                truth = self._find_truth(name)
-                assert truth is not None, f"{name} shows numbers that the present files cannot give"
-                assert not shown.numbers.items() - truth.items(), f"{name} shows stale numbers without a warning"
-            repeated = shown.frame.duplicated(["cell", "metric", "evaluation_key"])
-            assert not repeated.any(), f"{name} counts one run as several seeds"
-
-    def _run(self, *words: str, interrupts: bool = True) -> Answer:
-        """Give a command that starts runs. Now and then, interrupt it, or check that repeating it trains nothing."""
-        runs = self.bench.runs
-        if interrupts and self.random.random() < 0.2:
-            runs.interrupt_at = runs.work + self.random.randrange(6)
-        answer = self._command(*words, "--debug")
-        runs.interrupt_at = None
-        work = runs.work
-        if answer.code == 0 and self.random.random() < 0.2:
-            assert self._command(*words, "--debug").code == 0
-            assert runs.work == work, "a finished command has trained again"
-        return answer
-
-    def _command(self, *words: str) -> Answer:
-        self.bench.commands[words[0]] += 1
-        print("$ harness", *words)
-        answer = self.workspace.run(*words)
-        print(f"{answer.warnings}exit code {answer.code}")
-        assert answer.code in (0, 2, INTERRUPTED), "a run has failed"
-        return answer
-
-    def _find_truth(self, name: str) -> Truth:
-        """Return the numbers of an experiment in a new results directory, with all seeds and snapshots."""
-        lineage = tuple(self.definitions[one].words for one in self._list_lineage(name))
-        files = tuple(self.versions.items())
-        if (lineage, files) not in self.bench.truths:
-            self.bench.truths[lineage, files] = self._compute_truth(name, lineage)
-        return self.bench.truths[lineage, files]
-
-    def _compute_truth(self, name: str, lineage: Sequence[tuple[str, ...]]) -> Truth:
-        if not lineage:
-            return None
-        new = Workspace(self.bench.folder / "new", self.bench.digits)
-        with mock.patch("harness.study.study.Study.report", return_value=Report({})):  # it takes most of the time
-            for words in lineage:
-                more = ["--seeds", str(MOST_SEEDS), "--snapshot-every", SNAPSHOT[1:]] if words[0] == "run" else []
-                if new.run(*words, *more, "--debug").code:
-                    return None
-        return new.show(name, test="all", seeds=MOST_SEEDS if name == TABLE else None).numbers
-
-    # The model
+        lineage = self.model.list_lineage(target)
+        is_defined = lineage and all(one in self.model.definitions for one in lineage)
+        if is_defined and all(self.repeat_command(one, interrupts=False).code == 0 for one in lineage):
+            assert self.model.shown[target].numbers
+            assert not self.model.shown[target].warnings, "a warning stays after everything has been repeated"
 
     def _define(
         self,
-        name: str,
-        words: tuple[str, ...],
-        options: Sequence[str],
-        source: str = "",
+        target: Target,
+        definition: Definition,
+        command: Words = (),
+        *,
         interrupts: bool = True,
+        displays: bool = True,
         redo: bool = False,
     ) -> Answer:
-        keys = self._list_keys(source) if source in self.definitions else frozenset()
-        with self._check_step([name, *self._list_warned()] if redo else [name]):
-            answer = self._run(*words, *options, *(REDO if redo else ()), interrupts=interrupts)
-            if answer.code != 2:
-                self.definitions[name] = Definition(words, options, source, keys)
+        """Give the full command of a definition, or another `command` that means the same."""
+        model = self.model
+        if definition.source in model.definitions:
+            definition = replace(definition, source_keys=model.list_keys(definition.source))
+        profile = () if target.profile == DEFAULT_PROFILE else ("--profile", target.profile)
+        words = command or (*definition.words, *profile, *definition.seeds, *definition.snapshots)
+        display = self._choose_display(target, definition) if displays else ()
+        named = [target, *model.list_replaced(target, definition)]
+        with model.check_step(named, may_lose=[*named, *model.list_warned()] if redo else named):
+            answer = self._start(*words, *display, *(REDO if redo else ()), interrupts=interrupts)
+            if answer.code != REFUSED:
+                assert _read_name(answer) == target.name, f"{target.name} has changed its name"
+                model.define(target, definition)
+                model.ask_for_seeds(target, words)
+            if answer.code == 0:
+                self._check_display(target, display)
+                self._check_finished(target, (*words, *(REDO if redo else ())))
+        if answer.code == 0 and not (command or definition.source):
+            self._check_seeds(target, definition)
         return answer
 
-    def _name_in_command(self, name: str) -> Sequence[str]:
-        return self.definitions[name].words if name == TABLE else ["run", name]
+    def _run(self, target: Target, words: Words) -> None:
+        self.model.ask_for_seeds(target, words)
+        if self._start(*words).code == 0:
+            self._check_finished(target, words)
 
-    def _choose_seeds(self) -> list[str]:
-        return ["--seeds", str(self.random.randint(1, MOST_SEEDS))]
+    def _start(self, *words: str, interrupts: bool = True) -> Answer:
+        """Give a command that starts runs, and interrupt it now and then."""
+        runs = self.bench.runs
+        if interrupts and self.random.random() < 0.2:
+            runs.interrupt_at = runs.work + self.random.randrange(6)
+        answer = self.model.command(*words)
+        runs.interrupt_at = None
+        return answer
 
-    def _choose_cell(self, name: str) -> str:
-        if name == TABLE:
+    # The rules about a command that has finished
+
+    def _check_finished(self, target: Target, words: Words) -> None:
+        """Check one of the commands that must now find the experiment finished. `words` have no display options."""
+        address = self._address(target)
+        commands = [("report", *address), ("report", *address), self._run_by_name(target), words]
+        if self._omits_seeds(target, words):
+            commands = [words]  # the others would show the seeds of earlier commands again
+        elif self.random.random() < 0.15 and target.name not in TABLES:  # only some cells of these tables are run
+            runs = json.loads(self.model.command("status", *address, "--json").output)
+            assert {run["state"] for run in runs} <= {"done", "diverged", "skipped"}, f"{target} seems unfinished"
+        if self.random.random() < 0.6:
+            self._check_nothing_changes(target, self.random.choice(commands))
+
+    def _omits_seeds(self, target: Target, words: Words) -> bool:
+        """Return whether a command has left out seeds that an earlier command has asked for."""
+        most = self.model.most_seeds[target]
+        if count := count_seeds(words):
+            return count < most
+        if most == 1 or words[1] == target.name:
+            return False
+        # a full command shows the further seeds only if they have finished
+        frame = self.model.workspace.show(target.name, profile=target.profile).frame
+        return not set(frame["state"]) <= {"done", "diverged"}
+
+    def _check_nothing_changes(self, target: Target, words: Words) -> None:
+        work = self.bench.runs.work
+        tables = read_tables(self.model.workspace, target)
+        assert tables, f"{target} has no table"
+        assert self.model.command(*words).code == 0
+        assert self.bench.runs.work == work, f"`{' '.join(words)}` has trained, although {target} was finished"
+        after = read_tables(self.model.workspace, target)
+        changed = [file.name for file in list_changed(tables, after)]
+        assert not changed, f"`{' '.join(words)}` has changed the finished table of {target}"
+
+    def _check_seeds(self, target: Target, definition: Definition) -> None:
+        """Check that an experiment has the seeds of its command, and none that it was never asked for."""
+        seeds = self.model.shown[target].frame["seed"].nunique()
+        assert seeds >= (count_seeds(definition.seeds) or 1), f"{target} has forgotten seeds"
+        # a search adds a seed for its trials, and a paper's table also shows seeds that other experiments have run
+        if definition.words[0] != "search" and not target.name.startswith("table"):
+            assert seeds <= self.model.most_seeds[target], f"{target} has the seeds of another command"
+
+    def _check_display(self, target: Target, display: Words) -> None:
+        latex = (self.model.workspace.root / target.folder / f"{target.name}.tex").read_text()
+        if "--caption" in display:
+            assert display[display.index("--caption") + 1] in latex, f"{target} lacks its caption"
+        if "--wide" in display:
+            assert "table*" in latex, f"{target} is not wide"
+
+    # Other commands
+
+    def report(self, target: Target) -> None:
+        """Check the written table, which is built from MLflow's copies of the records."""
+        model = self.model
+        display = self._choose_display(target, model.definitions[target])
+        with model.check_step([target]):
+            answer = model.command("report", *self._address(target), *display)
+            assert answer.code == 0
+            if not model.shown[target].numbers:  # the files may be kept from other settings
+                return
+            self._check_display(target, display)
+            if display:
+                self._check_nothing_changes(target, ("report", *self._address(target)))
+        assert answer.warnings or not model.shown[target].warnings
+        frame = model.shown[target].frame.dropna(subset="value")
+        for row in self._read_details(target).itertuples():
+            seeds = frame[frame["experiment"] == target.name].query("cell == @row.cell and metric == @row.metric")
+            assert (row.seeds, row.ours) == (len(seeds), pytest.approx(seeds["value"].mean(), abs=0.01))
+
+    def report_one_seed(self, target: Target) -> None:
+        """Check that a report with fewer seeds shows them, and that the experiment still has the others."""
+        with self.model.check_step([target]):
+            answer = self.model.command("report", *self._address(target), "--seeds", "1")
+        if answer.code == 0 and any(seed == 0 for _, seed, _ in self.model.shown[target].numbers):
+            assert set(self._read_details(target)["seeds"]) == {1}
+
+    def share(self, target: Target) -> None:
+        """Check that a colleague sees the same numbers in an exported file or in MLflow."""
+        model = self.model
+        from_mlflow = self.random.random() < 0.5
+        source = f"sqlite:///{model.workspace.home}/mlflow.db" if from_mlflow else "results.json.gz"
+        export = ("mlflow", "sync") if from_mlflow else ("export", "results", "--profile", target.profile)
+        with model.check_step():
+            if model.command(*export).code:
+                return
+        with model.check_step([target]):
+            assert model.command("report", target.name, "--profile", target.profile, "--from", source).code == 0
+        for one, shown in model.shown.items():
+            if one.profile == target.profile:
+                theirs = model.workspace.show(one.name, profile=one.profile, source=source).numbers
+                if one.name == TABLE:  # a file shows every finished seed, also those of other experiments
+                    theirs = {place: value for place, value in theirs.items() if place in shown.numbers}
+                assert theirs == shown.numbers, f"{one} differs in {source}"
+
+    def clean(self, target: Target) -> None:
+        model = self.model
+        with model.check_step([target]):
+            assert model.command("clean", target.name, "--profile", target.profile, "--yes").code == 0
+            model.forget(target)
+        listed = {line.split()[0] for line in model.command("list", "experiments").output.splitlines()}
+        assert listed >= {one.name for one in model.definitions} - {TABLE}, "another experiment is no longer listed"
+        assert target.name not in listed - {one.name for one in model.started}, f"{target.name} is still listed"
+
+    def clean_files(self, target: Target) -> None:
+        named_snapshots = ["--snapshots", target.name, "--profile", target.profile]
+        with self.model.check_step():
+            options = self.random.choice([[], ["--snapshots"], named_snapshots, ["--states"]])
+            assert self.model.command("clean", *options, "--yes").code == 0
+
+    def retire(self, target: Target) -> None:
+        with self.model.check_step(may_lose=[target]):
+            self._retire(target)
+
+    def remove_pretraining(self, target: Target) -> None:
+        key = self.random.choice(sorted(self.model.list_keys(target)))
+        with self.model.check_step(may_lose=self.model.list_users({key})):
+            if self.random.random() < 0.3:
+                self.model.command("clean", key, "--yes")
+            else:
+                self._retire(Target(key, target.profile))
+
+    def _retire(self, target: Target) -> None:
+        words = ("clean", "--retire", target.name, "--profile", target.profile, "--reason", "a test")
+        if self.model.command(*words).code == 0:
+            self.retired.append(target)
+
+    def restore(self, _target: Target) -> None:
+        model = self.model
+        target = self.retired.pop(self.random.randrange(len(self.retired)))
+        keys = model.list_keys(target) if target in model.definitions else {target.name}
+        with model.check_step(may_lose=model.list_users(keys)):  # an unfinished repetition's snapshots are set aside
+            model.command("clean", "--restore", target.name, "--profile", target.profile)
+
+    # The parts of commands
+
+    def _address(self, target: Target) -> Words:
+        """Return the name of an experiment, and mostly omit its profile if the name implies it."""
+        profiles = [one.profile for one in self.model.started if one.name == target.name]
+        implied = [DEFAULT_PROFILE] if target.name == TABLE else profiles
+        if implied == [target.profile] and self.random.random() < 0.7:
+            return (target.name,)
+        return (target.name, "--profile", target.profile)
+
+    def _run_by_name(self, target: Target) -> Words:
+        words = self.model.definitions[target].words
+        cells = words[2:4] if "--cell" in words else ()
+        return ("run", *self._address(target), *cells)
+
+    def _choose_seeds(self) -> Words:
+        count = self.random.randint(0, MOST_SEEDS)
+        return ("--seeds", str(count)) if count else ()
+
+    def _choose_display(self, target: Target, definition: Definition) -> Words:
+        if target.name == TABLE or self.random.random() < 0.4:
+            return ()
+        command = " ".join(definition.words)
+        options: list[Sequence[str]] = [option for needed, option in DISPLAY_OPTIONS if needed in command]
+        options.append(("--caption", definition.write_caption(target.profile)))
+        return tuple(word for option in options if self.random.random() < 0.5 for word in option)
+
+    def _choose_source(self, target: Target) -> Target | None:
+        """Return an earlier experiment at the same profile, except for a search, whose cells depend on its results."""
+        earlier = [Target(name, target.profile) for name in (TABLE, *NAMES[: NAMES.index(target.name)])]
+        definitions = self.model.definitions
+        sources = [one for one in earlier if one in definitions and definitions[one].words[0] != "search"]
+        return self.random.choice(sources) if sources else None
+
+    def _choose_cell(self, target: Target) -> str:
+        if target.name == TABLE:
             return f"{TABLE}:byol"
-        cells = [cell for cell in self.shown[name].frame["cell"].unique() if not is_before_training(cell)]
-        return name if len(cells) == 1 and self.random.random() < 0.5 else f"{name}:{self.random.choice(cells)}"
+        cells = [cell for cell in self.model.shown[target].frame["cell"].unique() if not cell.startswith("untrained")]
+        if len(cells) == 1 and self.random.random() < 0.5:
+            return target.name
+        return f"{target.name}:{self.random.choice(cells)}"
 
-    def _list_sources(self, name: str) -> list[str]:
-        return [one for one in (TABLE, *NAMES[: NAMES.index(name)]) if one in self.definitions]
+    def _read_details(self, target: Target) -> pd.DataFrame:
+        file = self.model.workspace.root / target.folder / f"{target.name}{DETAILS_SUFFIX}"
+        return pd.read_csv(file).dropna(subset="ours")
 
-    def _list_lineage(self, name: str) -> list[str]:
-        """Return an experiment after its sources; empty if a source has been removed."""
-        lineage = [name]
-        while source := self.definitions[lineage[0]].source:
-            if source not in self.definitions:
-                return []
-            lineage.insert(0, source)
-        return lineage
 
-    def _list_keys(self, name: str) -> frozenset[str]:
-        """Return the keys of the encoders on which an experiment depends."""
-        frame = self.shown[name].frame
-        cells = frame["cell"].isin(["byol", "simclr"]) if name == TABLE else frame["cell"] != "untrained"
-        return self.definitions[name].source_keys | set(frame[cells]["encoder_key"])
-
-    def _list_users(self, keys: Collection[str]) -> list[str]:
-        return [name for name in self.definitions if not self._list_keys(name).isdisjoint(keys)]
-
-    def _list_warned(self) -> list[str]:
-        """Return the experiments that `--redo-changed` may affect, since it repeats the runs that they share."""
-        return [name for name, shown in self.shown.items() if shown.warnings]
+def _read_name(answer: Answer) -> str:
+    (line,) = (line for line in answer.output.splitlines() if line.startswith("experiment: "))
+    return line.split()[1].rstrip(",")

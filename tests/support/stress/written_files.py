@@ -1,0 +1,73 @@
+"""Read the files that commands write for experiments, and tell to which experiment each file belongs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.stress.workspace import Workspace
+
+DEFAULT_PROFILE = "laptop"
+OTHER_PROFILE = "short"
+PROFILES = (DEFAULT_PROFILE, OTHER_PROFILE)
+_BUILT = "tables/built"
+_FOLDERS = (_BUILT, "home/experiments", "home/unsaved")
+_SHARED_FILES = ("harness.bib",)
+_TABLE_SUFFIXES = (".csv", ".md", ".tex")
+
+Files = dict[Path, bytes]  # by their path in the checkout
+
+
+class Target(NamedTuple):
+    """An experiment at one profile."""
+
+    name: str
+    profile: str
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.profile})"
+
+    def owns(self, file: Path) -> bool:
+        """Return whether a file is a report at this profile, or a part of the definition, which all profiles share."""
+        if file.is_relative_to(_BUILT):
+            name = file.name.partition(".")[0]
+            folder = file.parts[2]
+        else:
+            name, folder = file.parts[2:4]
+        profile = folder.partition("-from-")[0]
+        return name == self.name and (profile == self.profile or profile not in PROFILES)
+
+    @property
+    def folder(self) -> Path:
+        if self.name.startswith("table"):
+            return Path(_BUILT, self.profile)
+        return Path("home/experiments", self.name, self.profile)
+
+
+def read_files(workspace: Workspace) -> Files:
+    """Return the definitions and reports of all experiments."""
+    files = {}
+    for folder in _FOLDERS:
+        for file in (workspace.root / folder).rglob("*"):
+            path = file.relative_to(workspace.root)
+            is_hidden = any(part.startswith(".") for part in path.parts)
+            if file.is_file() and not is_hidden and file.name not in _SHARED_FILES:
+                files[path] = file.read_bytes()
+    return files
+
+
+def read_tables(workspace: Workspace, target: Target) -> Files:
+    """Return an experiment's tables in all formats, with their notes and macros."""
+    files = read_files(workspace)
+    reports = [file for file in files if target.owns(file) and file.is_relative_to(target.folder)]
+    return {file: files[file] for file in reports if file.suffix in _TABLE_SUFFIXES}
+
+
+def list_changed(before: Files, after: Files) -> list[Path]:
+    """Return the files that have been created, changed or deleted."""
+    return sorted(file for file in before | after if before.get(file) != after.get(file))
+
+
+def find_owner(file: Path, targets: Collection[Target]) -> Target | None:
+    return next((target for target in targets if target.owns(file)), None)
