@@ -349,11 +349,17 @@ SUCCEEDS(cudaStreamQuery)
 SUCCEEDS(cudaStreamWaitEvent)
 SUCCEEDS(cudaStreamSynchronize)
 SUCCEEDS(cudaDeviceSynchronize)
-ANSWERS(cudaEventCreateWithFlags, void *, &blocks) /* any address but NULL */
-ANSWERS(cudaEventElapsedTime, float, 1.0)          /* in milliseconds */
-SUCCEEDS(cudaEventRecord)
-SUCCEEDS(cudaEventRecordWithFlags)
-int cudaEventQuery(void) { return is_collective_stuck() ? cudaErrorNotReady : SUCCESS; }
+
+/* An event never completes if it follows a stuck collective. Torch may time a collective from the event before it. */
+int cudaEventRecord(bool *is_stuck) {
+  *is_stuck = is_collective_stuck();
+  return SUCCESS;
+}
+
+int cudaEventRecordWithFlags(bool *is_stuck) { return cudaEventRecord(is_stuck); }
+int cudaEventQuery(bool *is_stuck) { return *is_stuck ? cudaErrorNotReady : SUCCESS; }
+ANSWERS(cudaEventCreateWithFlags, bool *, calloc(1, sizeof(bool)))
+ANSWERS(cudaEventElapsedTime, float, 1.0) /* in milliseconds */
 SUCCEEDS(cudaEventSynchronize)
 SUCCEEDS(cudaEventDestroy)
 
