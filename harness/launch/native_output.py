@@ -20,7 +20,8 @@ from harness.core.text import mask_secrets
 
 STDOUT, STDERR = 1, 2
 STACK_SIGNAL = signal.SIGUSR2  # makes a worker print the Python stacks of its threads, even if it hangs in native code
-NCCL_TIMEOUT = "Watchdog caught collective operation timeout"  # torch prints this on each rank that has waited too long
+# what torch 2.10 and 2.16 print on each rank that has waited too long
+NCCL_TIMEOUT = re.compile("Watchdog caught collective operation timeout|Operation timed out after")
 CRASH = "Fatal Python error: "  # faulthandler prints this, and then the signal, such as `Segmentation fault`
 SEARCHED_LINES = 5000  # the stacks of all threads follow the cause of a crash
 SHOWN_LINES = 8
@@ -85,13 +86,14 @@ def name_crash(error: str, outputs: Mapping[int, str]) -> str:
 
 def list_relevant_lines(outputs: Mapping[int, str]) -> list[str]:
     """Return the last lines that may explain a failure, from a rank that has timed out or crashed if there is one."""
-    for rank in sorted(outputs, key=lambda rank: (NCCL_TIMEOUT not in outputs[rank], CRASH not in outputs[rank], rank)):
+    waiting = {rank for rank, output in outputs.items() if NCCL_TIMEOUT.search(output)}
+    for rank in sorted(outputs, key=lambda rank: (rank not in waiting, CRASH not in outputs[rank], rank)):
         text = TRAIN_TRACEBACK.sub("", outputs[rank])
         text = OTHER_THREADS.sub("", text)
         text = OUTER_FRAMES.sub(r"\1" if CRASH in text else "", text)  # any thread may have received STACK_SIGNAL
         text = UPLOADED_CODE.sub("", text)
         lines = [line for line in text.splitlines() if not IRRELEVANT.search(line)]
-        lines = [line for line in lines if NCCL_TIMEOUT in line][:1] or lines[-SHOWN_LINES:]
+        lines = [line for line in lines if NCCL_TIMEOUT.search(line)][:1] or lines[-SHOWN_LINES:]
         if lines:
             return [f"[rank {rank}] {mask_secrets(line)[:SHOWN_COLUMNS]}" for line in lines]
     return []

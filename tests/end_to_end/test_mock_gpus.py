@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import torch
 
 from harness.core.lease import read_lease
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
@@ -155,8 +156,10 @@ def test_a_hanging_rank_leaves_a_timeout_and_a_flight_record(mock_cuda: Path, tm
     variables = {"HARNESS_DEVICES": "2", "MOCK_NCCL_HANG": str(marker), "TORCH_NCCL_WAIT_TIMEOUT_DUMP_MILSEC": "3000"}
     printed = succeed(checkout, "run", *TABLE, **describe_gpus(mock_cuda), **variables)
     folder = checkout.home / "runs" / read_records(checkout.home)["pretrain"].key
-    assert mentions(printed, "[rank 0] ", NCCL_TIMEOUT)
-    assert sorted(file.name for file in folder.glob("nccl_trace_*")) == ["nccl_trace_rank_0", "nccl_trace_rank_1"]
+    assert any("[rank 0] " in line for line in printed.splitlines() if NCCL_TIMEOUT.search(line)), printed
+    assert (folder / "nccl_trace_rank_0").exists()
+    if torch.__version__ < "2.16":  # since then, a waiting rank no longer asks the others for their records
+        assert (folder / "nccl_trace_rank_1").exists()
 
 
 @pytest.mark.soak
