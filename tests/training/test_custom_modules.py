@@ -156,13 +156,14 @@ def test_whole_updates_on_a_gpu(name: str, digits: Dataset) -> None:
     assert losses[1] == pytest.approx(losses[0], rel=1e-8)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(["moco", "dino"], "moco"))
-@pytest.mark.gpu
-def test_an_overflow_leaves_queue_and_centre_alone(name: str) -> None:
+@pytest.mark.parametrize(
+    "device", [CPU, pytest.param(GPU, marks=[pytest.mark.gpu, pytest.mark.slow])], ids=["cpu", "gpu"]
+)
+def test_an_overflow_leaves_queue_and_centre_alone(name: str, device: torch.device) -> None:
     """Check that outputs that have overflowed in float16 reach no buffer, and that those of good updates do."""
     spec = example_spec(name, precision="float16")
-    state = initial_state(spec, GPU, method_file=EXAMPLE_METHODS[name])
+    state = initial_state(spec, device, method_file=EXAMPLE_METHODS[name])
     set_loss_scale(state, 1)
     before = {key: buffer.cpu().clone() for key, buffer in state.own_buffers().items()}
     for brightness, is_undone in ((1e6, True), (1.0, False)):
