@@ -93,10 +93,15 @@ def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
     counts = [f"{pluralize(len(set(own.values())), 'trial')} for {method}" for method, own in keys.items()]
     titles = title_settings(trials.experiment, search.over)
     ranges = _describe_ranges(parse_search_space(search.over), titles)
-    choice = "the best trial on the validation split was repeated with new seeds"
+    choice = f"the best trial on the validation split was {'repeated with new seeds' if _trains(trials) else 'tested'}"
     if search.stop_early:
         choice = f"poor trials could be stopped early, and {choice}"
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
+
+
+def _trains(expansion: ExpandedTable) -> bool:
+    """Return whether every searched row is pretrained. The seeds of a given encoder need not be new."""
+    return not any(cell.imported for cell in expansion.declared.values() if cell.trial)
 
 
 def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mapping[str, str]) -> list[str]:
@@ -117,7 +122,9 @@ def describe_winners(best: ExpandedTable) -> str:
     """Return the message that announces the best trials and their test runs."""
     names = [name for cell, name in best.run_names.items() if best.declared[cell].trial]
     pronoun = "them" if len(names) > 1 else "it"
-    test = f"{best.name} tests {pronoun} with {pluralize(len(best.seeds), 'new seed')}"
+    test = f"{best.name} tests {pronoun}"
+    if _trains(best):
+        test += f" with {pluralize(len(best.seeds), 'new seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"
 
 

@@ -547,6 +547,8 @@ def _describe_fixed_settings(expansion: ExpandedTable) -> str:
     fixed = replace_bfloat16(experiment.set, experiment.precision)
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
+    unused = set(fixed).intersection(*(cell.unapplied for cell in _list_cells(expansion)))  # by a search's winners
+    unstated = [name for name in unstated if name not in unused]
     titles = title_settings(experiment, unstated)
     return describe_values({title: value_to_label(fixed[name]) for name, title in titles.items()})
 
