@@ -54,6 +54,7 @@ def read_history(home: Path, name: str = "*") -> list[HistoryEntry]:
     for file in (home / HISTORY_FOLDER).glob(f"*/{name}.json"):
         with suppress(FileNotFoundError, RecursionError, ValueError):  # the next run replaces a damaged file
             entries.append(from_dict(HistoryEntry, json.loads(read_file(file))))
+    entries = [entry for entry in entries if 0 < entry.unix_s < 1e10]
     return sorted(entries, key=lambda entry: entry.unix_s, reverse=True)
 
 
