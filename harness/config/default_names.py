@@ -13,7 +13,6 @@ from harness.config.experiment import (
     ENCODER_KEYS,
     FINAL_SUFFIX,
     Experiment,
-    find_saved_file,
     is_reserved_name,
     is_valid_name,
     name_owner,
@@ -110,13 +109,9 @@ def _name_rows(target: Experiment, options: Mapping[str, Any]) -> list[str]:
     return rows if methods else ["evaluate", *rows]
 
 
-def refuse_taken_name(experiment: Experiment) -> None:
-    """Raise ConfigError if a default name belongs to another experiment, which only `--name` may replace."""
-    name = experiment.name
-    if name != experiment.origin.default_name or not find_saved_file(name):
-        return
-    if read_state(name).command != experiment.origin.command:
-        raise ConfigError(f"the name '{name}' belongs to the experiment of another command", "choose one with --name")
+def is_default_name(name: str, command: str) -> bool:
+    """Return whether a name ends in the hash of a command; a name that the user chose may also end in four digits."""
+    return name.endswith(f"-{command[:_HASH_DIGITS]}")
 
 
 def complete_name(word: str, exported: Collection[str] = ()) -> str:
@@ -136,9 +131,8 @@ def complete_name(word: str, exported: Collection[str] = ()) -> str:
         return ""
     pattern = re.compile(rf"(table)?{re.escape(owner)}-([0-9a-f]{{{_HASH_DIGITS}}})")
     matches = list(filter(pattern.fullmatch, exported))
-    if not matches:  # a name that the user chose may also end in four digits
-        candidates = filter(pattern.fullmatch, saved)
-        matches = [name for name in candidates if read_state(name).command.startswith(name[-_HASH_DIGITS:])]
+    if not matches:
+        matches = [name for name in filter(pattern.fullmatch, saved) if is_default_name(name, read_state(name).command)]
     if len(matches) > 1:
         raise ConfigError(f"'{owner}' is ambiguous", f"name one of {join_words(sorted(matches))}")
     return matches[0] + ending if matches else ""

@@ -158,6 +158,7 @@ class ExpandedTable:
         stops_early: whether the cells are the trials of a search with early stopping.
         unscaled_cells: the cells with a standalone custom recipe, which the profile does not scale down.
         paper_names: the cell names from the layout of a built-in table, filled in by `add_paper_names`.
+        only_shown: the keys of the unfinished evaluations of seeds that only an earlier command has asked for.
 
     """
 
@@ -175,6 +176,7 @@ class ExpandedTable:
     stops_early: bool = False
     unscaled_cells: tuple[str, ...] = ()
     paper_names: Mapping[str, str] = field(default_factory=dict)
+    only_shown: frozenset[str] = frozenset()
 
     @property
     def name(self) -> str:

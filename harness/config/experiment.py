@@ -254,22 +254,22 @@ class Experiment:
     def with_setup(self, profile: str) -> Experiment:
         """Return a saved experiment with the precision, seeds and caption that it had with a profile.
 
-        With a new profile, it keeps its most recent precision and any added seeds, but not its caption.
+        With a new profile, it keeps only the seeds that were added to it.
         """
         setups = self.origin.setups
         if not setups:
             return self
         setup = setups.get(profile) or list(setups.values())[-1]
-        is_own = profile in setups or self.values == "recipe"
-        declared = self.search.seeds if self.search else len(self.seeds)
-        count = setup.seed_count if is_own or setup.seed_count > declared else None
-        recalled = replace(self, precision=setup.precision, seed_count=self.seed_count or count)
-        if not is_own or self.display.caption or "caption" in self.origin.places:
-            return recalled
-        return recalled.with_display(caption=setup.caption)
+        if profile not in setups and self.values != "recipe":
+            declared = self.search.seeds if self.search else len(self.seeds)
+            added = setup.seed_count if setup.seed_count > declared else None
+            return replace(self, seed_count=self.seed_count or added)
+        recalled = replace(self, precision=setup.precision, seed_count=self.seed_count or setup.seed_count)
+        return recalled if "caption" in self.origin.places else recalled.with_display(caption=setup.caption)
 
-    def without_captions(self) -> Experiment:
-        setups = {profile: replace(setup, caption="") for profile, setup in self.origin.setups.items()}
+    def replace_captions(self, caption: str) -> Experiment:
+        """Return an experiment that has this caption with the profiles that it has run with, and otherwise none."""
+        setups = {profile: replace(setup, caption=caption) for profile, setup in self.origin.setups.items()}
         places = {key: place for key, place in self.origin.places.items() if key != "caption"}
         return self.with_display(caption="").with_origin(setups=setups, places=places)
 
@@ -359,7 +359,7 @@ class Experiment:
         merged = merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
         may_inherit = "caption" not in changes and (self.display.caption or self.origin.setups)
         if may_inherit and hash_settings(merged.list_keys()) != hash_settings(known):
-            return merged.without_captions()
+            return merged.replace_captions("")
         return merged
 
     def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
@@ -687,9 +687,10 @@ def read_saved(name: str) -> Experiment | None:
         raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
     state = read_state(name)
     recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
-    if state.settings == hash_settings(read_user_file(str(file)).data):
-        return recalled
-    return replace(recalled.without_captions(), display=experiment.display)  # the settings were edited by hand
+    is_edited = state.settings != hash_settings(read_user_file(str(file)).data)
+    if state.setups and (is_edited or experiment.display.caption):  # only the user writes a caption into this file
+        return recalled.replace_captions(experiment.display.caption)
+    return recalled
 
 
 def recall_command(experiment: Experiment) -> Experiment:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
-from harness.config.default_names import INCIDENTAL_KEYS, sign_command
+from harness.config.default_names import INCIDENTAL_KEYS, is_default_name, sign_command
 from harness.config.encoders import count_finished_seeds
 from harness.config.experiment import (
     CUSTOM_DATA_EVALUATION,
@@ -123,13 +123,15 @@ class Command:
 
     changes: dict[str, Any]
     words: dict[str, str]
+    profile: str = ""  # only if the options name our own runs, which are other runs with another profile
 
     def select(self, keys: Iterable[str]) -> Command:
         return replace(self, changes={key: self.changes[key] for key in keys})
 
     def sign(self, target: Experiment) -> Experiment:
         """Return a target that records this command, from which its default name is derived."""
-        return sign_command(target, self.changes).with_origin(words=target.origin.words | self.words)
+        changes = self.changes | ({"profile": self.profile} if self.profile else {})
+        return sign_command(target, changes).with_origin(words=target.origin.words | self.words)
 
 
 def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]) -> Command:
@@ -203,8 +205,16 @@ def _name_experiment(target: Experiment, changed: Experiment, changes: Mapping[s
         return changed
     elif target.is_packaged or not (target.origin.was_saved or (is_same and target.name)):
         changed = replace(changed, name=changed.origin.default_name)
+    elif is_default_name(target.name, target.origin.command) and _replaces_values(target, changed):
+        raise ConfigError(f"the name {target.name} states a value that these options replace", "add --name")
     check_experiment_name(changed)
     return changed
+
+
+def _replaces_values(target: Experiment, changed: Experiment) -> bool:
+    data = [(target.data, changed.data), (target.evaluate_on, changed.evaluate_on)]
+    values = [(value, changed.set.get(name)) for name, value in target.set.items()]
+    return any(old not in (None, new) for old, new in (*data, *values))
 
 
 def use_finished_seeds(experiment: Experiment) -> Experiment:

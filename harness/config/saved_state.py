@@ -12,6 +12,8 @@ from harness.config.display import Display
 from harness.config.site_settings import experiments_folder
 from harness.core.files import read_file, shared_path_exists
 from harness.core.from_dict import from_dict
+from harness.core.paths import display_path
+from harness.core.text import print_notice
 
 STATE_FILE = "saved.json"  # in the folder of a saved experiment
 # the keys of an experiment's file that change the spec of no run
@@ -59,6 +61,16 @@ def read_state(name: str) -> SavedState:
         return from_dict(SavedState, json.loads(read_file(file)))
     except (RecursionError, ValueError):  # the next run replaces a damaged file
         return SavedState()
+
+
+def list_profiles(name: str) -> list[str]:
+    """Return the profiles that a saved experiment has run with."""
+    state = read_state(name)
+    file = experiments_folder() / name / STATE_FILE
+    if state == SavedState() and shared_path_exists(file):
+        problem = f"{display_path(file)} is damaged"
+        print_notice(f"{problem}, so the profile and seeds of {name} are unknown; repeat the command that created it")
+    return list(state.setups)
 
 
 def hash_settings(definition: Mapping[str, Any]) -> str:

@@ -15,7 +15,6 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.default_names import refuse_taken_name
 from harness.config.display import DISPLAY_OPTIONS
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
@@ -184,6 +183,16 @@ def describe_saving(experiment: Experiment) -> str:
     return f"replaces its saved {join_words(changes)}" if changes else "continued"
 
 
+def refuse_taken_name(experiment: Experiment) -> None:
+    """Raise ConfigError if a default name belongs to another experiment, which only `--name` may replace."""
+    name = experiment.name
+    if name != experiment.origin.default_name or not find_saved_file(name):
+        return
+    owner = read_state(name).command
+    if owner != experiment.origin.command and (owner or is_superseded(experiment)):
+        raise ConfigError(f"the name '{name}' belongs to the experiment of another command", "choose one with --name")
+
+
 def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
     """Save an experiment that is about to run, with copies of its files, and with the profile, precision and seeds.
 
@@ -197,13 +206,15 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
 def _update_setups(experiment: Experiment, expansion: ExpandedTable) -> dict[str, Setup]:
     """Return the setups that still describe an experiment, followed by the setup of this command."""
     state = read_state(experiment.name)
-    setups = dict(state.setups)
+    saved = _read_if_valid(experiment.name)
+    setups = dict(saved.origin.setups if saved else {})
     count = (experiment.seed_count or experiment.search.seeds) if experiment.search else len(expansion.seeds)
     if setups and expansion.ignores_profile:  # all profiles give the same runs, so only one setup is kept
         setups = {expansion.profile: setups.popitem()[1]}
     earlier = setups.pop(expansion.profile, None)
     if state.settings == hash_settings(_write_out(experiment)):
-        count = max(count, earlier.seed_count if earlier else 0)  # fewer seeds apply only to one command
+        if earlier and experiment.origin.has_chosen_seeds:  # fewer seeds apply only to one command
+            count = max(count, earlier.seed_count)
     else:
         for caption in {setup.caption for setup in state.setups.values()} - {"", experiment.display.caption}:
             print_notice(f"{experiment.name} has other settings now, so it loses the caption '{caption}'")
@@ -218,10 +229,7 @@ def inherit_display(experiment: Experiment, profile: str) -> Experiment:
     state = read_state(experiment.name)
     if experiment.origin.was_saved or not state.command or state.command != experiment.origin.command:
         return experiment
-    try:
-        saved = read_saved(experiment.name)
-    except ConfigError:  # repeating the command repairs a damaged definition
-        saved = None
+    saved = _read_if_valid(experiment.name)
     if saved is None:
         return experiment
     stated = {key for key, place in experiment.origin.places.items() if not is_in_our_files(place)}
@@ -230,6 +238,22 @@ def inherit_display(experiment: Experiment, profile: str) -> Experiment:
         keys.discard("caption")
     inherited = _copy_display(saved.with_setup(profile), experiment, keys)
     return inherited.with_origin(places=experiment.origin.places | {key: saved.where(key) for key in keys})
+
+
+def use_saved_display(experiment: Experiment, profile: str) -> Experiment:
+    """Return an experiment with the display options that are saved now, unless its name has other runs by now."""
+    saved = _read_if_valid(experiment.name)
+    if saved is None or is_superseded(experiment):
+        return experiment
+    display = saved.with_setup(profile).display
+    return experiment.with_display(**{key: getattr(display, key) for key in DISPLAY_OPTIONS})
+
+
+def _read_if_valid(name: str) -> Experiment | None:
+    try:
+        return read_saved(name)
+    except ConfigError:  # repeating its command repairs a damaged definition
+        return None
 
 
 def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
 
 from harness.config.cells import UNTRAINED_CELL
@@ -13,6 +12,10 @@ from harness.config.experiment import read_table
 from harness.config.profile import read_profile
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
+from harness.tracking.results_file import ResultsFile
+from harness.tracking.run_index import list_keys, list_seeds
+
+USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
 
 
 def list_requested_cells(expansion: ExpandedTable) -> list[str]:
@@ -51,23 +54,50 @@ def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) 
     return expansion.with_first_seeds(count)
 
 
-def add_finished_seeds(expansion: ExpandedTable, count: int, results: Results, own: Iterable[str]) -> ExpandedTable:
-    """Add the following seeds, up to `count` in all, that have finished for every cell. This never adds work.
+def restrict_to_requested(expansion: ExpandedTable) -> ExpandedTable:
+    """Return a table with only the cells and seeds that a command should run."""
+    replicates = tuple(one for one in expansion.replicates if one.evaluation_key not in expansion.only_shown)
+    return replace(expansion, replicates=replicates).with_cells(list_requested_cells(expansion))
 
-    A seed that has finished for only some cells is added to the cells whose evaluation is among the keys `own`.
+
+def choose_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+    """Return a table with its default seeds and the further seeds that it has results for, unless the user chose."""
+    experiment = expansion.experiment
+    if experiment.origin.has_chosen_seeds:
+        return expansion
+    expansion = limit_seeds(expansion, results)
+    index = results.read_index(expansion.profile, expansion.name)
+    if index is not None:
+        return _add_further_seeds(expansion, len(list_seeds(index).union(expansion.seeds)), list_keys(index), results)
+    # A file without indexes does not say which table has run a seed. A profile that saves on seeds welcomes them all.
+    if isinstance(results, ResultsFile) and experiment.is_packaged and read_profile(expansion.profile).seeds:
+        return _add_further_seeds(expansion, USUAL_SEEDS, set(results.keys()), results)
+    return expansion
+
+
+def _add_further_seeds(expansion: ExpandedTable, count: int, own: set[str], results: Results) -> ExpandedTable:
+    """Add the seeds, up to `count` in all, that have ended with a run among the keys `own`.
+
+    In a table of the papers, each cell gets only its finished seeds. Other cells may compete, so all get the same.
     """
     if count <= len(expansion.seeds):
         return expansion
     full = expand_experiment(replace(expansion.experiment, seed_count=count), expansion.profile)
-    candidates = full.with_cells(expansion.cells).replicates
-    further = [one for one in candidates if one.position >= len(expansion.seeds)]
-    unfinished = {one.evaluation_key for one in further if results.seed_state(one) not in FINISHED_STATES}
-    requested = list_requested_cells(expansion)
-    incomplete = [one.position for one in further if one.cell in requested and one.evaluation_key in unfinished]
-    complete = min(incomplete, default=count)
-    single = set(own) - unfinished
-    kept = [one for one in candidates if one.position < complete or one.evaluation_key in single]
-    last = max((one.position for one in kept if one.cell != UNTRAINED_CELL), default=0)
-    if last < len(expansion.seeds):
+    full = full.with_cells(expansion.cells)
+    positions = []
+    unfinished = set()
+    for one in full.replicates:
+        if one.position < len(expansion.seeds):
+            continue
+        if own.isdisjoint(one.keys) or results.seed_state(one) not in FINISHED_STATES:
+            unfinished.add(one.evaluation_key)
+        elif one.cell != UNTRAINED_CELL:
+            positions.append(one.position)
+    if not positions:
         return expansion
-    return replace(expansion, seeds=full.seeds, replicates=tuple(kept)).with_first_seeds(last + 1)
+    full = full.with_first_seeds(max(positions) + 1)
+    if expansion.experiment.is_packaged:
+        finished = tuple(one for one in full.replicates if one.evaluation_key not in unfinished)
+        return replace(expansion, seeds=full.seeds, replicates=finished)
+    only_shown = expansion.only_shown | unfinished
+    return replace(expansion, seeds=full.seeds, replicates=full.replicates, only_shown=only_shown)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
@@ -282,30 +282,61 @@ def warn_of_changed_experiment(reference: str) -> None:
         warn_of_changed_inputs([experiment], ())
 
 
+def names_own_runs(changes: Mapping[str, Any]) -> bool:
+    """Return whether options name a cell or a saved experiment as an encoder or as initial weights."""
+    words = [word for _, word in _collect_values(changes, ENCODER_KEYS)]
+    return any(names_run(word) and (":" in word or find_saved_name(word)) for word in words)
+
+
+def refuse_runs_of_other_profiles(experiment: Experiment, profile: str) -> None:
+    """Raise ConfigError if a saved experiment refers to runs whose name means other runs with this profile."""
+    imports = experiment_file_names("imported")
+    for key, reference in _list_inputs(experiment):
+        name = reference.removeprefix(IMPORT_PREFIX)
+        if key in IMAGE_KEYS or name not in imports:
+            continue
+        described = read_description(name)
+        own = described.source.get("profile", profile)
+        if own != profile and not _names_same_runs(described, profile):
+            problem = f"{experiment.name} uses the runs of {described.title} with the {own} profile"
+            raise ConfigError(problem, f"use --profile {own}, or name {described.title} in a new command")
+
+
+def _collect_values(data: Mapping[str, Any], keys: Collection[str]) -> list[tuple[str, str]]:
+    found = []
+
+    def collect(key: str, value: str) -> str:
+        found.append((key, value))
+        return value
+
+    map_values(data, keys, collect)
+    return found
+
+
 def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
     """Return the encoders and datasets that an experiment and its recipes name, each after its key."""
-    inputs = []
-
-    def collect(key: str, reference: str) -> str:
-        inputs.append((key, reference))
-        return reference
-
-    map_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS), collect)
+    inputs = _collect_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS))
     for document in read_recipe_documents(experiment):
         imported = experiment.origin.imports.get(str(document.path), {})
         inputs += [(key, imported.get(word, word)) for key, word in list_encoders(document).items()]
     return inputs
 
 
+def _names_same_runs(described: EncoderDescription, profile: str) -> bool:
+    """Return whether the address of a reference means its runs now, with this profile."""
+    address, _ = split_epoch(described.source.get("word", ""))
+    try:
+        current, _ = list_named_runs(address, profile)
+    except ConfigError:
+        return False
+    shared = current.keys() & described.runs.keys()
+    return bool(shared) and all(current[seed] == described.runs[seed] for seed in shared)
+
+
 def _warn_if_runs_changed(described: EncoderDescription, experiment: Experiment) -> None:
     """Warn if the address of a reference has come to mean other runs, as after an edit to a method."""
     address, _ = split_epoch(described.source.get("word", ""))
-    try:
-        current, _ = list_named_runs(address, described.source.get("profile", ""))
-    except ConfigError:
-        current = {}
-    shared = current.keys() & described.runs.keys()
-    if not shared or any(current[seed] != described.runs[seed] for seed in shared):
+    if not _names_same_runs(described, described.source.get("profile", "")):
         problem = f"{address} has been changed or removed since {experiment.name} was saved"
         print_notice(f"{problem}, which still uses the earlier runs; to use the present runs, name {address} again")
 

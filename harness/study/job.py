@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from harness.config.experiment import Experiment
+from harness.config.profile import choose_precision
 from harness.config.saving import FileCopies
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, write_json
@@ -40,7 +42,7 @@ def write_job(selection: Selection, home: Path) -> Path:
     """Write the folder of a new job, and return it."""
     folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
     copies = FileCopies()
-    experiments = tuple(copies.refer_to_copies(one, folder) for one in selection.request.experiments)
+    experiments = tuple(_freeze(copies.refer_to_copies(one, folder)) for one in selection.request.experiments)
     job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
     copies.write(folder)
     for name in ("experiments", "tables"):
@@ -52,6 +54,11 @@ def write_job(selection: Selection, home: Path) -> Path:
         )
     write_json(folder / JOB_FILE, asdict(job))
     return folder
+
+
+def _freeze(experiment: Experiment) -> Experiment:
+    """Fix an experiment's precision. Its table may get more seeds, because another job may finish them first."""
+    return replace(experiment, precision=choose_precision(experiment.precision)).with_origin(has_chosen_seeds=False)
 
 
 def record_submission(folder: Path, number: str) -> None:

@@ -8,7 +8,7 @@ from harness.config.default_names import complete_name
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import name_owner
 from harness.config.names import DEFAULT_PROFILE
-from harness.config.saved_state import read_state
+from harness.config.saved_state import list_profiles
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, print_notice
 from harness.planning.site import Site
@@ -42,7 +42,7 @@ def find_profile(addresses: Iterable[str]) -> str:
     profiles = {}
     for address in addresses:
         if name := find_saved_name(address):
-            profiles[name] = list(read_state(name).setups)
+            profiles[name] = list_profiles(name)
         elif ":" in address and "/" not in address:  # a cell of a paper's table
             profiles[address] = []
     return choose_profile(profiles)

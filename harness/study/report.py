@@ -95,11 +95,12 @@ def name_table_files(stem: str) -> list[str]:
 
 
 def delete_final_tables(selection: Selection, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
-    """Delete the files of the final table of each search whose best trials are no longer known."""
-    for trials in selection.unfinished_searches:
-        if trials.table not in kept:
-            for file in name_table_files(trials.name + FINAL_SUFFIX):
-                (folders[trials.table] / file).unlink(missing_ok=True)
+    """Delete the files of each final table whose best trials are no longer known, or whose search was replaced."""
+    for experiment in selection.request.experiments:
+        has_final = experiment.id + FINAL_SUFFIX in selection.experiments
+        if not (experiment.is_packaged or has_final or experiment.id in kept):
+            for file in name_table_files(experiment.name + FINAL_SUFFIX):
+                (folders[experiment.id] / file).unlink(missing_ok=True)
 
 
 def build_tables(

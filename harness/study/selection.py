@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.cells import BEST_CELL
-from harness.config.default_names import complete_name, refuse_taken_name
+from harness.config.default_names import complete_name
 from harness.config.display import DISPLAY_OPTIONS
 from harness.config.encoders import read_description
 from harness.config.expand import expand_experiment
@@ -49,9 +49,8 @@ from harness.config.options import (
     use_full_names,
 )
 from harness.config.profile import read_profile
-from harness.config.saved_state import read_state
-from harness.config.saving import inherit_display
-from harness.config.site_settings import home_folder
+from harness.config.saved_state import list_profiles
+from harness.config.saving import inherit_display, refuse_taken_name
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words, pluralize, print_notice
@@ -61,18 +60,15 @@ from harness.reporting.findings import read_findings
 from harness.reporting.layouts.adapted_layout import describe_changes
 from harness.reporting.layouts.experiment_layout import build_layout
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
-from harness.reporting.requested import add_finished_seeds, keep_finished_seeds, limit_seeds, list_requested_cells
+from harness.reporting.requested import USUAL_SEEDS, choose_seeds, keep_finished_seeds, restrict_to_requested
 from harness.specs.datasets import dataset_facts
-from harness.study.inputs import Importer, warn_of_changed_inputs
+from harness.study.inputs import Importer, names_own_runs, refuse_runs_of_other_profiles, warn_of_changed_inputs
 from harness.study.profiles import choose_profile, find_profile
 from harness.study.search import declare_final_table
 from harness.study.sharing import Source
 from harness.study.source_runs import use_training_data
 from harness.tracking.results import Results
-from harness.tracking.results_file import ResultsFile
-from harness.tracking.run_index import list_keys, list_seeds, read_index
 
-USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
 Target = Reference | Experiment
 Refusals = dict[str, list[str]]  # the skipped targets, grouped by reason
 
@@ -140,7 +136,7 @@ class Selection:
     @cached_property
     def requested(self) -> list[ExpandedTable]:
         """Return the experiments, restricted to the cells to run."""
-        expansions = [one.with_cells(list_requested_cells(one)) for one in self.expansions]
+        expansions = list(map(restrict_to_requested, self.expansions))
         if self.patterns:
             matching = _match_cells(self.patterns, expansions)
             expansions = [one.with_cells(matching) for one in expansions]
@@ -150,6 +146,10 @@ class Selection:
         """Return a copy with an experiment's definition replaced. The new definition must give the same runs."""
         experiments = tuple(experiment if one.id == experiment.id else one for one in self.request.experiments)
         return replace(self, request=replace(self.request, experiments=experiments))
+
+    def with_seeds(self, results: Results) -> Selection:
+        """Return a copy in which each table also has the further seeds that it has finished."""
+        return replace(self, expansions=tuple(choose_seeds(one, results) for one in self.expansions))
 
     def with_finals(self, results: Results) -> Selection:
         """Return a copy in which each search has the final table that follows from these results, or none."""
@@ -184,7 +184,7 @@ def find_target_profile(targets: Sequence[Target], options: Mapping[str, Any], s
     if not targets and not options.get("method"):
         encoders = to_plain(options.get("encoder") or [], "encoder")
         return find_profile(map(str, encoders if isinstance(encoders, list) else [encoders]))
-    profiles = {}
+    profiles: dict[str, Iterable[str]] = {}
     for target in targets:
         if isinstance(target, Experiment):
             profiles[target.name] = target.origin.setups
@@ -194,7 +194,7 @@ def find_target_profile(targets: Sequence[Target], options: Mapping[str, Any], s
         if source and name in source.definitions:
             profiles[name] = source.unpack(name).origin.setups
         else:
-            profiles[name or word] = read_state(name).setups if name else {}
+            profiles[name or word] = list_profiles(name) if name else []
     return choose_profile(profiles)
 
 
@@ -216,6 +216,8 @@ def select_experiments(
 
     command = use_full_names(changes, bases, shorthands)
     changes = command.changes
+    if names_own_runs(changes):
+        command = replace(command, profile=importer.profile)
     fitting = _list_fitting_targets(bases, changes, refusals)
     if everything:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
@@ -226,12 +228,7 @@ def select_experiments(
     for base, keys in fitting:
         try:
             its_changes = _fit_encoders(base, {key: changes[key] for key in keys})
-            experiment = modify_experiment(command.select(keys).sign(base), its_changes)
-            experiment = importer.import_from_recipes(experiment.with_setup(importer.profile))
-            if "encoders" in keys or base.origin.files:
-                experiment = use_training_data(experiment, importer.profile)
-            refuse_taken_name(experiment)
-            experiment = inherit_display(experiment, importer.profile)
+            experiment = _apply_options(command.select(keys).sign(base), its_changes, importer)
             if experiment.has_runs:
                 expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
             made.append((base, experiment))
@@ -252,6 +249,18 @@ def select_experiments(
         everything=everything and not is_modified,
     )
     return _add_figures(request, expansions, importer.profile)
+
+
+def _apply_options(target: Experiment, changes: Mapping[str, Any], importer: Importer) -> Experiment:
+    """Return a target with the options, with its inputs imported, and with what is saved under its name."""
+    profile = importer.profile
+    experiment = importer.import_from_recipes(modify_experiment(target, changes).with_setup(profile))
+    if "encoders" in changes or target.origin.files:
+        experiment = use_training_data(experiment, profile)
+    if target.origin.was_saved:
+        refuse_runs_of_other_profiles(experiment, profile)
+    refuse_taken_name(experiment)
+    return inherit_display(experiment, profile)
 
 
 def parse_input(
@@ -333,30 +342,6 @@ def select_request(request: Request, profile: str) -> Selection:
     """Expand a request that `select_experiments` has already created and validated."""
     expansions = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
     return _add_figures(request, expansions, profile)
-
-
-def choose_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
-    """Return a table with its default seeds and the further seeds that it has finished, unless the user chose them."""
-    experiment = expansion.experiment
-    if experiment.origin.has_chosen_seeds:
-        return expansion
-    expansion = limit_seeds(expansion, results)
-    if results.runs:
-        index = read_index(home_folder(), expansion.profile, expansion.name)
-        count = len(list_seeds(index).union(expansion.seeds))
-        # the cells of a sweep compete, so they must have the same seeds
-        return add_finished_seeds(expansion, count, results, list_keys(index) if experiment.is_packaged else ())
-    if experiment.origin.was_saved or experiment.display.test == "none":  # the seeds are known
-        return expansion
-
-    # Exported results do not say which table has run a seed. With a profile that saves on seeds, all are welcome.
-    own: set[str] = set()
-    if isinstance(results, ResultsFile) and experiment.is_packaged and read_profile(expansion.profile).seeds:
-        own = set(results.keys())
-    count = max(len(expansion.seeds), USUAL_SEEDS) + 1
-    while len((extended := add_finished_seeds(expansion, count, results, own)).seeds) == count:
-        count += 1
-    return extended
 
 
 def select_findings(selection: Selection, results: Results) -> Selection:
@@ -442,6 +427,8 @@ def _read_target(
         pass  # `_read_tables_of_findings` adds the tables that it needs
     elif name := _find_custom(target, source):
         experiments = [source.unpack(name) if source and name in source.definitions else find_experiment(name)]
+        if target.endswith(FINAL_SUFFIX) and not experiments[0].search:
+            raise ConfigError(f"there is no table {target}, because {name} is not a search")
     elif is_file_name(target):
         experiments = [_read_target_file(target, importer)]
     elif target in experiment_file_names("recipes"):

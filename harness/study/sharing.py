@@ -66,6 +66,7 @@ from harness.tracking.inputs import find_usual_splits
 from harness.tracking.records import RecordError
 from harness.tracking.results import Results, read_results
 from harness.tracking.results_file import ResultsFile, write_results_file
+from harness.tracking.run_index import Index, read_all_indexes
 from harness.tracking.sqlite_file import SQLITE_PREFIX
 
 if TYPE_CHECKING:
@@ -85,6 +86,9 @@ def export_results(file: Path) -> int:
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to your results directory")
     definitions = pack_definitions(saved_names())
     results = read_results(site.runs, keys, warn=print_notice)
+    results.indexes = {}
+    for (profile, name), index in read_all_indexes(site.home).items():
+        results.indexes.setdefault(profile, {})[name] = index
     for key in keys:
         if results.record(key) is not None:
             continue
@@ -233,6 +237,15 @@ def _write_files(definition: Definition, folder: Path) -> None:
         map_values(data, (*FILE_KEYS, *ENCODER_KEYS, *_ENCODER_WORDS, "table"), check_inside)
 
 
+def _index_by_seed(stored: StoredExperiment) -> Index:
+    """Return the runs of an MLflow experiment as an index whose names have only the seed."""
+    index: Index = {}
+    for key, copy in stored.copies.items():
+        name = f":{copy.record.spec.get('seed')}"
+        index[name] = (*index.get(name, ()), key)
+    return index
+
+
 class Source:
     """External results from a results file or an MLflow store, with the definitions of their custom experiments.
 
@@ -295,8 +308,11 @@ class Source:
             return
         chosen = [self._stored[name] for name in names if name in self._stored]
         dates = {}
+        self.results.indexes = {}
         for stored in sorted(chosen, key=lambda one: one.defined_unix_s):
             self.results.copies |= stored.copies
+            of_profile = self.results.indexes.setdefault(stored.tags.get("harness.profile", ""), {})
+            of_profile[stored.tags["harness.name"]] = _index_by_seed(stored)
             dates[stored.tags.get("harness.origin")] = time.strftime(
                 "%Y-%m-%d %H:%M UTC", time.gmtime(stored.defined_unix_s)
             )

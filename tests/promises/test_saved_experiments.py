@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from pathlib import Path
 
 import pytest
 
 from tests.support.messages import mentions
+from tests.support.programs.slurm import FakeSlurm
 from tests.support.stress.cheap_runs import CheapRuns
 from tests.support.stress.workspace import Workspace
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("without_ray")]  # `--debug` saves only named experiments
 SWEEP = "run byol --grid tau=0.9,0.99 --name mine"
 SEARCH = "run byol --over lr=0.1,0.2 --name tuned"
 OTHER_PROFILE = """\
@@ -64,6 +66,7 @@ def test_a_name_means_the_profile_precision_and_seeds_that_it_ran_with(
     workspace.do("export mine --seed 1")
     assert read_plan(workspace, "--encoder mine")[:2] == ("other", 2)
     assert read_plan(workspace, "mine --profile laptop") == ("laptop", 2, 4 + 2), "with the untrained encoder"
+    assert set(workspace.show("mine", profile="imagenet").frame["precision"]) == {"bfloat16"}
 
     assert read_plan(workspace, "byol --name mine")[:2] == ("laptop", 1), "a full command inherits no cost"
     assert mentions(workspace.do("plan mine table5b", code=2).warnings, "other", "laptop", "--profile")
@@ -130,6 +133,67 @@ def test_a_table_of_the_papers_keeps_the_further_seeds_of_one_cell(workspace: Wo
     assert read_plan(workspace, "1a --cell simclr")[2] == 2, "one seed, as without the earlier command"
 
 
+def test_a_repeated_sweep_shows_its_unfinished_seeds_but_does_not_run_them(workspace: Workspace) -> None:
+    workspace.do(SWEEP)
+    workspace.do("run mine --seeds 2 --cell *0.99*")
+    written = read_table(workspace, "mine")
+    for command in (SWEEP, "report mine"):
+        workspace.do(command)
+        assert read_table(workspace, "mine") == written
+
+
+def test_exported_tables_do_not_borrow_the_seeds_of_other_experiments(workspace: Workspace) -> None:
+    workspace.do("run 5b --cell byol")
+    workspace.do("run byol --seeds 2 --name mine")
+    workspace.do("export results")
+    assert workspace.show("5b", source="results.json.gz").numbers == workspace.show("5b").numbers
+
+
+def test_a_late_job_keeps_its_precision_and_takes_nothing_from_the_table(
+    workspace: Workspace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{FakeSlurm(tmp_path / 'slurm').folder}:{os.defpath}")
+    with monkeypatch.context() as patch:
+        patch.setenv("HARNESS_PRECISION", "float32")
+        workspace.do("run byol --name mine --profile other --seeds 1 --submit")
+    workspace.do("run mine --seeds 2 --label byol=Ours --caption Later")
+    written = read_table(workspace, "mine", "other")
+    (job,) = workspace.home.glob("jobs/*")
+    workspace.do(f"run --frozen-config {job}")
+    assert read_table(workspace, "mine", "other") == written
+
+
+def test_the_evaluation_of_a_run_belongs_to_the_profile_of_that_run(workspace: Workspace) -> None:
+    for profile in ("laptop", "other"):
+        workspace.do(f"run byol --name mine --profile {profile}")
+        workspace.do(f"sweep --encoder mine --profile {profile}")
+    assert len(list(workspace.home.glob("experiments/evaluate-mine-*/experiment.yaml"))) == 2
+    workspace.do("evaluate mine --profile other --name scores")
+    assert mentions(workspace.do("run scores --profile laptop", code=2).warnings, "mine", "--profile other")
+
+
+def test_a_default_name_never_states_another_value_than_its_runs(workspace: Workspace) -> None:
+    workspace.do("sweep byol --set epochs=3")
+    assert mentions(workspace.do("run byol-epochs3 --set epochs=5", code=2).warnings, "--name")
+
+
+def test_repeating_a_command_repairs_its_damaged_state(workspace: Workspace) -> None:
+    workspace.do("sweep byol --profile other")
+    (file,) = workspace.home.glob("experiments/*/saved.json")
+    file.write_text("{")
+    assert mentions(workspace.do(f"plan {file.parent.name}").warnings, "saved.json")
+    workspace.do("sweep byol --profile other")
+    assert read_plan(workspace, "byol-run") == ("other", 1, 0)
+
+
+def test_a_caption_that_was_written_into_the_saved_file_stays_with_its_profile(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine --profile other")
+    with (workspace.home / "experiments/mine/experiment.yaml").open("a") as file:
+        file.write("caption: Brief\n")
+    assert "Brief" not in workspace.do("run mine --profile laptop").output
+    assert "Brief" in workspace.do("report mine --profile other").output
+
+
 def test_exported_results_know_their_profile(workspace: Workspace) -> None:
     workspace.do("run byol --name mine --profile other --seeds 2 --caption Short")
     numbers = workspace.show("mine").numbers
@@ -183,6 +247,20 @@ def test_the_final_table_of_a_search_follows_its_trials(workspace: Workspace) ->
     assert read_table(workspace, "tuned.best") == {}
     assert set(workspace.show("tuned").frame["experiment"]) == {"tuned"}
     assert mentions(workspace.do("export tuned.best", code=2).warnings, "harness run tuned")
+
+
+def test_a_replaced_search_leaves_no_final_table(workspace: Workspace) -> None:
+    workspace.do(f"{SEARCH} --seeds 1")
+    workspace.do("run simclr --name tuned")
+    assert read_table(workspace, "tuned.best") == {}
+    workspace.do("report tuned.best", code=2)
+
+
+def test_the_final_table_claims_new_seeds_only_if_it_trains(workspace: Workspace) -> None:
+    workspace.do(f"{SEARCH} --seeds 1")
+    assert "new seeds" in read_table(workspace, "tuned.best")["md"]
+    workspace.do("evaluate tuned.best --over evaluate.epochs=1,2 --name probes")
+    assert "new seeds" not in read_table(workspace, "probes.best")["md"]
 
 
 def test_cleaning_a_search_removes_its_final_table(workspace: Workspace) -> None:
