@@ -17,6 +17,8 @@ from harness.config.layers import Layer, Stated
 from harness.config.resolve import ResolvedRun, Resolver
 from harness.config.setting_names import EVALUATION_VIEW, OF_BOTH_VIEWS, VIEWS
 from harness.core.errors import ConfigError
+from harness.core.text import join_words
+from harness.specs.optimizers import OPTIMIZERS
 from harness.specs.pretraining import PretrainSpec
 
 _REMEDY = "remove it, or change the setting that disables it (see `harness config settings RECIPE`)"
@@ -132,7 +134,8 @@ def _find_reason(name: str, spec: PretrainSpec) -> str:
     objective = spec.objective
     reason = _NO_EFFECT
     if name == "optimizer.trust_coefficient":
-        reason = f"applies only to lars, not to {spec.optimizer.name}; leave it out, or set it to null"
+        trusting = join_words(key for key, algorithm in OPTIMIZERS.items() if algorithm.has_trust)
+        reason = f"applies only to {trusting}, not to {spec.optimizer.name}; leave it out, or set it to null"
     elif name.startswith("model.arguments"):
         reason = f"only timm models take arguments, and {spec.model.encoder} is not built by timm"
     elif name in _OF_RESNETS and spec.describe_backbone():

@@ -43,7 +43,8 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import has_list_type, list_defaults, list_settings
 from harness.specs.metrics import NAMED_METRICS, validation_name
-from harness.specs.pretraining import ADAMS, PretrainSpec
+from harness.specs.optimizers import find_algorithm
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_encoder, check_pretrain
 from harness.specs.run_key import is_within, is_within_any
 from harness.specs.style import ViewStyle
@@ -320,7 +321,9 @@ def _check_learning_rate(stack: Stack) -> None:
     is_override = optimizer.is_literal and OPTIMIZER in stack.of_cell
     if is_override and BASE_LR in stack.literal and not rated.is_literal:  # as if both were in `--set`
         return
-    if rated.value != optimizer.value and not (rated.value in ADAMS and optimizer.value in ADAMS):
+    before, after = find_algorithm(rated.value), find_algorithm(optimizer.value)
+    is_same_family = before and after and before.family == after.family
+    if rated.value != optimizer.value and not is_same_family:
         problem = f"{OPTIMIZER}: {optimizer.value} would use a learning rate meant for {rated.value}"
         raise ConfigError(f"{optimizer.where}: {problem}", f"set {BASE_LR} as well")
 

@@ -12,6 +12,7 @@ from harness.config.profile import IS_TOY, LENGTH_RULES, Profile
 from harness.config.stack import Stack
 from harness.core.errors import ConfigError
 from harness.specs.datasets import is_public, original_facts
+from harness.specs.optimizers import find_algorithm
 from harness.specs.pretraining_checks import ENCODER_NAMES
 
 BASE_LR = "optimizer.base_lr"
@@ -69,13 +70,14 @@ def _choose_rules(candidates: Iterable[tuple[str, Stated]], values: Mapping[str,
 
 
 def _fit_optimizer(rules: Layer, stack: Stack, paper: Mapping[str, Any]) -> Layer:
-    """Drop the rules that were written for another optimizer. Without LARS, `travel` scales the learning rate."""
+    """Drop the rules that were written for another optimizer. Without trust, `travel` scales the learning rate."""
     optimizer = list_values(stack.literal).get(OPTIMIZER, paper.get(OPTIMIZER))
     if stack.usual.get(OPTIMIZER) in (optimizer, paper.get(OPTIMIZER)):
         return rules
     fitted = {name: rule for name, rule in rules.items() if not name.startswith("optimizer.")}
     travel = rules.get(LENGTH_RULES["travel"])
-    if travel and travel.value.travel and optimizer != "lars":
+    algorithm = find_algorithm(optimizer)
+    if travel and travel.value.travel and algorithm and not algorithm.has_trust:
         fitted[BASE_LR] = travel
     return fitted
 

@@ -12,7 +12,7 @@ from harness.config.labels import spell_value, title_dataset
 from harness.config.layers import BATCH_SIZE, BN_BATCH_SIZE
 from harness.config.setting_names import EVALUATION_PREFIX, shorten_name
 from harness.core.text import join_words, pluralize
-from harness.specs.pretraining import peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
 
 PROFILE_MARK = "*"
 _MOST_NAMES = 4  # longer lists of names are abbreviated, and more methods than this are summarised together

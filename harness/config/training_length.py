@@ -29,7 +29,8 @@ from typing import Any
 
 from harness.config.profile import LENGTH_RULES, Rule
 from harness.config.search import round_to_three_digits
-from harness.specs.pretraining import PretrainSpec, peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
+from harness.specs.pretraining import PretrainSpec
 
 LEAST_TAU = 0.001  # τ = 0 would turn the EMA target into a stop-gradient target
 # Reference values from the paper's ablations, used if a recipe has no trust coefficient or τ.
@@ -73,7 +74,7 @@ def _find_trust(spec: PretrainSpec, travel: float, usual_trust: float, base_lr: 
     trust = spec.optimizer.trust_coefficient
     if not trust or not base_lr:
         return trust
-    peak = 1.0 if spec.optimizer.clip_lr else peak_learning_rate(base_lr, spec.schedule.batch_size)
+    peak = 1.0 if spec.optimizer.clip_lr else peak_learning_rate(base_lr, spec.schedule.batch_size, spec.optimizer.name)
     relative = trust / usual_trust
     return float(round_to_three_digits(relative * travel / (peak * math.sqrt(spec.updates))))
 

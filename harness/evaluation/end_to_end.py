@@ -14,7 +14,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Method, Outputs
 from harness.specs.base import EndToEndSpec
-from harness.specs.pretraining import OptimizerSpec
+from harness.specs.optimizers import OptimizerSpec
 from harness.training.batches import BatchFeed
 from harness.training.distributed import Ranks
 from harness.training.method_task import MethodTask

@@ -40,7 +40,8 @@ from harness.specs.base import EncoderSpec, EndToEndSpec, EvaluationSpec, RunSpe
 from harness.specs.datasets import find_prepared_datasets
 from harness.specs.encoders import find_backbone
 from harness.specs.method_file import METHOD_COPY_NAME
-from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
+from harness.specs.optimizers import OptimizerSpec
+from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 from harness.specs.style import ViewStyle
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec, read_training_spec
 from harness.training import compilation

@@ -41,18 +41,15 @@ from harness.specs.encoders import (
     TrainableEncoderSpec,
     find_own_normalisation,
 )
+from harness.specs.optimizers import OptimizerSpec
 from harness.specs.style import AugmentationStyle, Interpolation, ViewStyle
 from harness.specs.views import ViewPair, ViewSpec
 
 # a smoke test trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 SMOKE_TEST_EPOCHS = 2
-USUAL_EXCLUSIONS = "usual"  # a keyword in `optimizer.no_decay`; all other entries are patterns
 
 # the targets that are equivalent to an EMA with these decay rates; a custom class still needs the decay rate itself
 _LIMITS_OF_AVERAGE: dict[float | None, Literal["stop_gradient", "constant"]] = {0.0: "stop_gradient", 1.0: "constant"}
-
-OptimizerName = Literal["lars", "sgd", "adam", "adamw"]
-ADAMS = ("adam", "adamw")  # these share a learning rate scale
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -242,49 +239,6 @@ class ObjectiveSpec:
         if not self.predictor:
             objective = replace(objective, predictor_fit="learned")
         return objective
-
-
-@dataclass(frozen=True, kw_only=True)
-class OptimizerSpec:
-    """The pretraining optimizer.
-
-    Attributes:
-        name: the algorithm. For `lars` and `sgd` (with Nesterov momentum), the learning rate is base_lr * batch_size
-            / 256 times the schedule's factor. For `adam` and `adamw`, it is base_lr times the schedule's factor.
-        momentum: the optimizer's momentum. For `adam` and `adamw`, this is beta_1, and beta_2 is 0.999.
-        trust_coefficient: the trust coefficient of LARS; None for other optimizers.
-        clip_lr: whether LARS is clipped (LARC), as in solo-learn and Apex. The learning rate of a layer is then
-            trust_coefficient * |w| / (|g| + weight_decay * |w|), but at most the scheduled learning rate.
-        predictor_lr_multiplier: the predictor's learning rate multiplier (lambda in the paper).
-        projector_lr_multiplier: the projector's learning rate multiplier (mu in the paper).
-        base_lr: the peak learning rate, reached after the warm-up. For `lars` and `sgd`, it refers to batch size 256.
-        weight_decay: the weight decay coefficient: an L2 penalty, or decoupled weight decay for `adamw`.
-        clip_norm: the maximum global gradient norm; None disables gradient clipping.
-        no_decay: the parameters excluded from weight decay and LARS adaptation: name patterns such as `*.prototypes.*`,
-            and the keyword `usual` for biases and norm parameters. With `adamw`, `usual` also covers tokens, position
-            embeddings and the network's `no_weight_decay()`. `adam` decays all parameters.
-
-    """
-
-    name: OptimizerName
-    base_lr: NonNegative
-    weight_decay: NonNegative
-    momentum: ShareBelowOne
-    trust_coefficient: Positive | None
-    clip_lr: bool = False
-    predictor_lr_multiplier: NonNegative = 1.0
-    projector_lr_multiplier: NonNegative = 1.0
-    clip_norm: Positive | None = None
-    no_decay: tuple[str, ...] = (USUAL_EXCLUSIONS,)
-
-    def canonical(self) -> Self:
-        """Reset the settings that this algorithm does not have."""
-        optimizer = replace(self, no_decay=tuple(sorted(set(self.no_decay))))
-        if self.name != "lars":
-            optimizer = replace(optimizer, trust_coefficient=None, clip_lr=False)
-        if self.name == "adam":
-            optimizer = replace(optimizer, no_decay=(USUAL_EXCLUSIONS,))
-        return optimizer
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -507,10 +461,10 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         return (1 if has_one_view else 2) * [self._workload_shape()]
 
     def _stored_values(self, costs: CostTable, with_optimizer: bool = True) -> int:
-        """Return how many numbers the networks hold, plus the momentum, and AdamW's second moment."""
+        """Return how many numbers the networks hold, plus the optimizer's state."""
         online, target = self._parameters(costs)
         extra = self.objective.method.extra_values if self.objective.method else 0  # as a custom method declares
-        moments = 2 if self.optimizer.name == "adamw" else 1
+        moments = self.optimizer.algorithm.moments
         return online + target + extra + (moments * online if with_optimizer else 0)
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
@@ -526,8 +480,3 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             head = 0
         target = encoder.parameters + projector if self.objective.target in ("ema", "constant") else 0
         return encoder.parameters + projector + head, target
-
-
-def peak_learning_rate(base: float, batch: int, optimizer: OptimizerName = "lars") -> float:
-    """Return base * batch / 256 or, for Adam, `base`, because Adam's steps do not depend on the gradient's size."""
-    return base if optimizer in ADAMS else base * batch / 256

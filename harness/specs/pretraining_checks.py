@@ -6,7 +6,8 @@ from harness.core.from_dict import Bounds, StructureError, unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import TIMM_PREFIX
-from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainData, PretrainSpec, ScheduleSpec
+from harness.specs.optimizers import OptimizerSpec
+from harness.specs.pretraining import ObjectiveSpec, PretrainData, PretrainSpec, ScheduleSpec
 
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
 # the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
@@ -115,8 +116,8 @@ def _check_target(objective: ObjectiveSpec) -> None:
 
 
 def _check_optimizer(optimizer: OptimizerSpec) -> None:
-    if optimizer.name == "lars" and optimizer.trust_coefficient is None:
-        raise StructureError("optimizer.trust_coefficient", "must be a number for lars")
+    if optimizer.algorithm.has_trust and optimizer.trust_coefficient is None:
+        raise StructureError("optimizer.trust_coefficient", f"must be a number for {optimizer.name}")
 
 
 def _check_schedule(schedule: ScheduleSpec) -> None:

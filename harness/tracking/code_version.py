@@ -51,6 +51,7 @@ SHARED_FILES = (
     # These specs derive numbers from their settings, such as the number of steps or the peak learning rate.
     "specs/datasets",
     "specs/encoders",
+    "specs/optimizers",
     "specs/pretraining",
     "specs/style",
     "specs/views",

@@ -164,10 +164,10 @@ def forget_other_code(description: object) -> None:
 
 def compare_training(state: TrainingState, update: Update, precision: Precision) -> Differences:
     """Compare compiled steps with eager steps, and return the largest differences; `state` is used up."""
-    if isinstance(state.optimizer, torch.optim.Adam | torch.optim.AdamW):
+    for group in state.optimizer.param_groups:
         # Adam's first steps are the signs of the gradient, which rounding flips for small entries. With a large
         # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
-        for group in state.optimizer.param_groups:
+        if "eps" in group:
             group["eps"] = 1.0
     damp_residuals(state.method)
     found = [_compare_update(state, update, number) for number in range(COMPARED_UPDATES)]

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from harness.methods.supervised import Supervised
 from harness.models.initialisation import initialise_weights
 from harness.specs.metrics import DirectionCounts
-from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
+from harness.specs.optimizers import USUAL_EXCLUSIONS, OptimizerSpec
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
 from harness.training.step import train_step

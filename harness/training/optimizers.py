@@ -1,33 +1,31 @@
-"""Create the optimizer of a run: LARS, SGD, Adam or AdamW."""
+"""Create the optimizer of a run from its entry in `specs.optimizers.OPTIMIZERS`."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
+from pkgutil import resolve_name
 from typing import Any
 
 from torch import nn
-from torch.optim import SGD, Adam, AdamW
 from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.errors import CustomCodeError
 from harness.methods.base import ParameterGroup
-from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
-from harness.training.lars import LARS
+from harness.specs.optimizers import USUAL_EXCLUSIONS, OptimizerSpec
 
 # how timm and transformers name learned tokens and position embeddings, such as `cls_token` and `pos_embed`
 _TOKEN_OR_POSITION = re.compile(r"(_tokens?|pos_embed\w*|position_embeddings?(\.weight)?|position_bias_table)$")
 
 
 def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
-    """Return the optimizer that a spec describes: LARS, SGD with Nesterov momentum, Adam or AdamW.
+    """Return the optimizer that a spec describes.
 
-    Weight decay does not apply to the parameters of the spec's `no_decay`, but Adam uses torch's L2 weight decay for
-    every parameter. The optimizer is created with a learning rate of 0, because the training step sets the learning
-    rates in each step: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
-    that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
-    are never trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
+    The optimizer is created with a learning rate of 0, because the training step sets the learning rates in each step:
+    the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module` that are named
+    `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0 are never
+    trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
     """
     own_groups = _find_own_groups(module)
     by_rate: dict[tuple[float, bool], list[nn.Parameter]] = {}
@@ -45,22 +43,12 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
             if is_constant:
                 group["constant_rate"] = True
             groups.append(group)
-    decayed = [{**group, "weight_decay": spec.weight_decay if group["adapt"] else 0.0} for group in groups]
-    if spec.name == "sgd":
-        return SGD(decayed, lr=0.0, momentum=spec.momentum, nesterov=spec.momentum > 0)
-    if spec.name == "adamw":
-        return AdamW(decayed, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8)
-    if spec.name == "adam":
-        return Adam(groups, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8, weight_decay=spec.weight_decay)
-    assert spec.trust_coefficient is not None, "LARS has a trust coefficient"
-    return LARS(
-        groups,
-        lr=0.0,
-        weight_decay=spec.weight_decay,
-        momentum=spec.momentum,
-        trust=spec.trust_coefficient,
-        clip_lr=spec.clip_lr,
-    )
+    algorithm = spec.algorithm
+    for group in groups:
+        decays = group["adapt"] or algorithm.undecayed == "nothing"
+        group["weight_decay"] = spec.weight_decay if decays else 0.0
+    torch_class: Callable[..., TorchOptimizer] = resolve_name(algorithm.torch_class)
+    return torch_class(groups, lr=0.0, weight_decay=spec.weight_decay, **algorithm.arguments(spec))
 
 
 def _find_head_multiplier(spec: OptimizerSpec, parameter_name: str) -> float:
@@ -98,7 +86,7 @@ def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:
     for pattern in spec.no_decay:
         if pattern == USUAL_EXCLUSIONS:
             names |= {name for name, parameter in named.items() if parameter.ndim <= 1}
-            if spec.name == "adamw":
+            if spec.algorithm.undecayed == "biases, norms and tokens":
                 names |= _find_tokens_and_positions(module)
             continue
         matched = {name for name in named if fnmatchcase(name, pattern)}

@@ -16,7 +16,8 @@ from harness.config.labels import lower_heading, title_settings
 from harness.config.profile import Rule
 from harness.config.training_length import follow_training_length
 from harness.reporting.layouts.experiment_layout import build_layout
-from harness.specs.pretraining import PretrainSpec, peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
+from harness.specs.pretraining import PretrainSpec
 from harness.study.study import Study
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
 from tests.support.runs.custom_methods import EXAMPLE_METHODS

@@ -11,7 +11,7 @@ import pytest
 
 from harness import Study
 from harness.config.expand import expand_table
-from harness.specs.pretraining import peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
 from harness.specs.style import ViewStyle
 from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT, MAKE_DRY_RUN

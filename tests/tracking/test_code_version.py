@@ -140,15 +140,21 @@ def test_an_edit_marks_the_runs_that_compute_with_it(mark: Callable[[], set[str]
     assert mark() == MARKED_BY_EDIT[file]
 
 
+def test_an_edit_to_the_learning_rate_rule_marks_every_run(mark: Callable[[], set[str]], copy: Path) -> None:
+    file = copy / "specs" / "optimizers.py"
+    file.write_text(file.read_text().replace("base * batch / 256 if", "base * batch / 512 if"))
+    assert mark() == EVERY_RUN
+
+
 @pytest.mark.parametrize(
     ("old", "new", "marked"),
     [
         ("per_view = 3 * ", "per_view = 4 * ", set()),
         ("    JOINED_MAPS,\n", "", set()),
         ("similarities = 4 * ", "similarities = 5 * ", set()),
-        ("batch / 256\n", "batch / 512\n", EVERY_RUN),
+        ("* self.images / self", "* self.images // self", EVERY_RUN),
     ],
-    ids=["operations", "import", "memory", "learning rate"],
+    ids=["operations", "import", "memory", "steps"],
 )
 def test_an_edit_to_an_estimate_marks_no_run(
     mark: Callable[[], set[str]], copy: Path, old: str, new: str, marked: set[str]

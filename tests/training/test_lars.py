@@ -7,7 +7,7 @@ import pytest
 import torch
 from torch import nn
 
-from harness.specs.pretraining import OptimizerSpec
+from harness.specs.optimizers import OptimizerSpec
 from harness.training.lars import LARS
 from harness.training.optimizers import build_optimizer
 from tests.support import GOLDEN_FOLDER

@@ -15,7 +15,9 @@ from harness.core.errors import ConfigError
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet
 from harness.planning.cost import read_network_costs
-from harness.specs.pretraining import OptimizerSpec, PretrainSpec, peak_learning_rate
+from harness.specs.meanings import list_settings
+from harness.specs.optimizers import OPTIMIZERS, OptimizerSpec, peak_learning_rate
+from harness.specs.pretraining import PretrainSpec
 from harness.study.study import Study
 from harness.training import compilation
 from harness.training.optimizers import build_optimizer
@@ -81,12 +83,49 @@ def train(optimizer: TorchOptimizer, modules: tuple[nn.Module, ...]) -> list[lis
     return trained
 
 
-@pytest.mark.parametrize("declare", [lars, sgd, adam])
-def test_a_multiplier_of_0_freezes_a_part(declare: Any) -> None:
+@pytest.mark.parametrize("name", OPTIMIZERS)
+def test_every_optimizer_stores_as_many_moments_as_it_declares(name: str) -> None:
+    layer = nn.Linear(3, 2, bias=False)
+    optimizer = build_optimizer(lars(name=name).canonical(), layer)
+    train(optimizer, (layer,))
+    stored = [value for value in optimizer.state[layer.weight].values() if torch.is_tensor(value) and value.ndim]
+    assert len(stored) == OPTIMIZERS[name].moments
+
+
+@pytest.mark.parametrize("name", OPTIMIZERS)
+@pytest.mark.parametrize("setting", ["momentum", "weight_decay", "trust_coefficient", "clip_lr", "no_decay"])
+def test_a_setting_changes_the_steps_exactly_if_it_changes_the_run_key(name: str, setting: str) -> None:
+    other = {"momentum": 0.5, "weight_decay": 0.5, "trust_coefficient": 0.5, "clip_lr": True, "no_decay": ()}
+    specs = [lars(name=name), lars(name=name, **{setting: other[setting]})]
+    weights = []
+    for spec in specs:
+        torch.manual_seed(0)
+        layer = nn.Linear(3, 2)
+        (trained,) = train(build_optimizer(spec, layer), (layer,))
+        weights.append(nn.utils.parameters_to_vector(trained))
+    assert torch.equal(*weights) == (specs[0].canonical() == specs[1].canonical())
+
+
+@pytest.mark.parametrize("name", OPTIMIZERS)
+def test_every_optimizer_is_described_in_the_settings(name: str) -> None:
+    assert f"`{name}`" in list_settings(OptimizerSpec)["name"], "describe it in the docstring of OptimizerSpec"
+
+
+def test_the_memory_estimate_counts_both_moments_of_adam() -> None:
+    costs = read_network_costs()
+    needed = {}
+    for name in ("sgd", "adam", "adamw"):
+        spec = replace(pretrain_spec(BYOL), optimizer=lars(name=name).canonical())
+        needed[name] = spec.gpu_bytes(costs, {}, workers=1)
+    assert needed["sgd"] < needed["adam"] == needed["adamw"]
+
+
+@pytest.mark.parametrize("name", OPTIMIZERS)
+def test_a_multiplier_of_0_freezes_a_part(name: str) -> None:
     """Check that a multiplier of 0 (Table 21) freezes the predictor, without gradients or optimizer state."""
     parts = networks()
     before = [p.detach().clone() for p in parts[2].parameters()]
-    optimizer = optimizer_for(declare(predictor_lr_multiplier=0.0), *parts)
+    optimizer = optimizer_for(lars(name=name, predictor_lr_multiplier=0.0).canonical(), *parts)
     train(optimizer, parts)
     assert all(torch.equal(a, b) for a, b in zip(parts[2].parameters(), before, strict=True))
     parts[2](torch.randn(4, 8, requires_grad=True)).sum().backward()

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from harness.methods.byol import cosine_tau
-from harness.specs.pretraining import peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
 from harness.training.schedules import step_decay, total_updates, warmup_and_decay
 from tests.support import GOLDEN_FOLDER
 

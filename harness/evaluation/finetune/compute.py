@@ -21,7 +21,7 @@ from harness.models.heads import Classifier
 from harness.models.norm import adopt_batch_norms
 from harness.models.tensor_files import save_tensors
 from harness.specs.datasets import dataset_facts
-from harness.specs.pretraining import peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged

@@ -32,7 +32,7 @@ from harness.evaluation.selection import EvaluationResult, choose_by_main_score
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
 from harness.models.initialisation import initialise_weights
-from harness.specs.pretraining import peak_learning_rate
+from harness.specs.optimizers import peak_learning_rate
 from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks, average_gradients

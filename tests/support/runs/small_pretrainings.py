@@ -10,7 +10,8 @@ import torch
 from torch import Tensor
 
 from harness.specs.datasets import dataset_facts
-from harness.specs.pretraining import ModelSpec, ObjectiveSpec, OptimizerSpec, PretrainData, PretrainSpec, ScheduleSpec
+from harness.specs.optimizers import OptimizerSpec
+from harness.specs.pretraining import ModelSpec, ObjectiveSpec, PretrainData, PretrainSpec, ScheduleSpec
 from harness.specs.views import ViewPair, ViewSpec
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import build_pretraining_state
