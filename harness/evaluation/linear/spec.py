@@ -21,7 +21,7 @@ from harness.specs.bounds import Choices, NonNegative, Positive, PositiveInt, Sh
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload, feature_bytes
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import TOP1, TOP5
-from harness.specs.views import ViewSpec
+from harness.specs.views import NO_AUGMENTATION, ViewSpec
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -94,9 +94,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
             return replace(self, data=replace(data, crop_scale=(1.0, 1.0), flip_prob=0.0, view=None))
         if view is not None:
             view = replace(view, crop_scale=data.crop_scale, flip_prob=data.flip_prob).canonical()
-            if not any(
-                (view.color_jitter_prob, view.grayscale_prob, view.blur_prob, view.solarize_prob, view.operations)
-            ):
+            if view == replace(NO_AUGMENTATION, crop_scale=data.crop_scale, flip_prob=data.flip_prob):
                 view = None
         return replace(self, data=replace(data, view=view))
 
