@@ -456,7 +456,7 @@ def _merge_values(key: str, old: Any, new: Any) -> Any:
         replacing = {short_name(row): row for row in new}
         rows = [replacing.get(short_name(row), row) for row in old]
         return tuple(dict.fromkeys((*rows, *new)))
-    if key in ("cells", "legend", "notes"):
+    if key in ("cells", "metrics", "legend", "notes"):
         added = [item for item in new if item not in old]
         return (*old, *added)
     return new

@@ -51,7 +51,7 @@ from harness.specs.datasets import dataset_facts
 REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do not depend on the profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
 _WRITE_REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
-_WORDING_KEYS = {"legend", "notes", "snapshot_every", *DISPLAY_OPTIONS}  # they change no run
+_WORDING_KEYS = {"metrics", "legend", "notes", "snapshot_every", *DISPLAY_OPTIONS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 
 

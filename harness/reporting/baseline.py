@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
-from harness.reporting.frame import DIFFERENCE_COLUMNS, PRETRAIN_METRIC_PREFIX
+from harness.reporting.frame import DIFFERENCE_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
 from harness.specs.kinds import find_metric
-from harness.specs.metrics import is_test_metric
+from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
 
 if TYPE_CHECKING:
     import pandas as pd

@@ -13,21 +13,24 @@ from harness.config.labels import spell_value
 from harness.config.names import is_file_name, short_name
 from harness.config.setting_names import shorten_name
 from harness.specs.datasets import dataset_facts
+from harness.specs.diagnosis import LAST_REPORTS
 from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
     CLASSIFIER_SCORES,
     GRID_EDGE_FLAG,
+    PRETRAIN_METRIC_PREFIX,
     is_test_metric,
     outdated_flag,
     trivial_flag,
 )
 from harness.tracking.inputs import OUTDATED
+from harness.tracking.records import MetricPoint
 from harness.tracking.results import Results, list_scores
 
 if TYPE_CHECKING:
     import pandas as pd
 
-PRETRAIN_METRIC_PREFIX = "pretrain."  # metrics logged during pretraining, such as alignment
+NOT_RECORDED = "not recorded"  # the state of a finished seed that lacks a metric, such as one that was added later
 # caveats on a number; tables have symbols for the first two, and the notes explain all of them
 MARK_COLUMNS = ("collapsed", "diverged", "not_finite", "trivial", "grid_edge")
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
@@ -96,8 +99,12 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
         record = encoder if is_of_pretraining else evaluation
         known = find_metric(metric)
         value = None
-        if state == "done" and record:
-            value = list_scores(record).get(metric)
+        if state == "done" and metric != NO_METRIC:
+            value = list_scores(record).get(metric) if record else None
+            if value is None and is_of_pretraining and replicate.pretraining:
+                value = _average_last_reports(results.curve(replicate.encoder_key), metric)
+            if value is None:
+                state = NOT_RECORDED
         elif state == "diverged" and known:
             value = known.chance(dataset_facts(replicate.evaluation.data.dataset).classes)
         is_score = state == "done" and known is not None
@@ -112,10 +119,19 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
             "evaluation_key": replicate.evaluation_key,
             "collapsed": encoder_flags.get("collapsed", False),
             "diverged": state == "diverged",
-            "not_finite": is_score and (value is None or not math.isfinite(value)),
+            "not_finite": is_score and value is not None and not math.isfinite(value),
             "trivial": is_score and is_trivial,
             "grid_edge": is_score and not is_of_pretraining and evaluation_flags.get(GRID_EDGE_FLAG, False),
         }
+
+
+def _average_last_reports(curve: Sequence[MetricPoint], metric: str) -> float | None:
+    """Return the mean of a metric over a pretraining run's last reports; None if none of them has the metric."""
+    # only full reports count the steps; `is_brief` is not enough, because MLflow does not store it
+    reports = [point.metrics for point in curve if "pretrain.updates" in point.metrics]
+    averaged = 1 if get_metric(metric).is_counter else LAST_REPORTS
+    values = [report[metric] for report in reports[-averaged:] if metric in report]
+    return sum(values) / len(values) if values else None
 
 
 def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:

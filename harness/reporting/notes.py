@@ -284,6 +284,8 @@ def _describe_status(number: CellNumber) -> str:
     commands = f", run {' and '.join(number.commands)}" if number.commands else ""
     if not number.seeds_required:
         return f"Data not prepared here{commands}"
+    if number.status == "not recorded":
+        return f"Not recorded by {number.seeds_required - number.seeds} of {number.seeds_required} finished seeds"
     status = f"{number.status.capitalize()}, {number.seeds} of {number.seeds_required} seeds finished"
     if number.status == "outdated" and number.metric in CLASSIFIER_SCORES:
         status += "; results are omitted because their dataset has changed or their test split was not recorded"

@@ -318,7 +318,7 @@ def _count_numbers(table: Table) -> TableProgress:
     return TableProgress(
         table,
         expected=len(ours),
-        known=sum(number.ours is not None or number.diverged > 0 for number in ours),
+        known=sum(number.has_outcome for number in ours),
         final=sum(map(_is_final, ours)),
     )
 
@@ -329,7 +329,7 @@ def _is_final(number: CellNumber) -> bool:
     A diverged seed has a value, the chance level, only if the metric is an accuracy or an error rate.
     """
     if number.status != "diverged":
-        return number.status in ("complete", "stopped")
+        return number.status in ("complete", "stopped", "not recorded")
     without_value = number.diverged if get_metric(number.metric).guesses is None else 0
     return number.seeds + without_value >= number.seeds_required
 

@@ -22,6 +22,7 @@ from harness.reporting.text_table import format_signs
 from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
+from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.inputs import OUTDATED
@@ -31,20 +32,12 @@ from harness.tracking.results import Results
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run
 PER_RUN_SETTINGS = ("seed", "subject", "candidates")
-# the metrics beside a diagnosis, with their headings and the formats of their values
-SHOWN_METRICS = {
-    "loss": ("Loss", ".4g"),
-    "spread": ("Output std", ".2f"),
-    "effective_rank": ("Effective rank", ".1f"),
-    "knn_valid": ("kNN accuracy (%)", ".1f"),
-}
-# the metrics that a plot offers, with the titles of their axes; the first available metric is the default
-CURVE_TITLES = {
-    "pretrain.knn_valid": "kNN accuracy (%)",
-    "pretrain.loss": "Loss",
-    "pretrain.spread": "Output std",
-    "pretrain.effective_rank": "Effective rank",
-}
+# the metrics beside a diagnosis, with the formats of their values
+_SHOWN_FORMATS = {"loss": ".4g", "spread": ".2f", "effective_rank": ".1f", "knn_valid": ".1f"}
+SHOWN_METRICS = {name: (get_metric(f"pretrain.{name}").title, form) for name, form in _SHOWN_FORMATS.items()}
+# the metrics that a plot offers; the first available metric is the default
+_PLOTTED_METRICS = ("pretrain.knn_valid", "pretrain.loss", "pretrain.spread", "pretrain.effective_rank")
+CURVE_TITLES = {name: get_metric(name).title for name in _PLOTTED_METRICS}
 MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
 
 

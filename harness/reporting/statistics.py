@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from harness.config.labels import lower_heading
 from harness.core.text import pluralize
-from harness.reporting.frame import MARK_COLUMNS, MarkCounts
+from harness.reporting.frame import MARK_COLUMNS, NOT_RECORDED, MarkCounts
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.specs.kinds import get_metric
 
@@ -32,7 +32,9 @@ MAX_HIDDEN_HALF_RANGE = 0.25  # in points; like the paper, we print only larger 
 EXPECTED_RANGE_OF_THREE = 3 / math.sqrt(math.pi)  # of three numbers from a standard normal distribution
 
 Place = tuple[str, str]  # a cell and a metric
-NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "quoted"]
+NumberStatus = Literal[
+    "complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "not recorded", "quoted"
+]
 VerdictName = Literal["close", "different", "inconclusive"]
 
 
@@ -76,6 +78,11 @@ class CellNumber:
     def seeds_known(self) -> int:
         """Return the number of seeds with a known outcome, so that a pending seed does not count as healthy."""
         return self.seeds_required - self.seeds_unknown
+
+    @property
+    def has_outcome(self) -> bool:
+        """Return whether a seed has a value or has diverged, or all seeds have finished without this metric."""
+        return self.ours is not None or self.diverged > 0 or self.status == NOT_RECORDED
 
     @property
     def lacks_seeds(self) -> bool:
@@ -141,7 +148,7 @@ def _combine_rows(rows: Sequence[Any]) -> CellNumber:
             marks[name] = marks.get(name, 0) + 1
         if math.isfinite(row.value):
             values[row.seed] = row.value
-        elif not own_marks:
+        elif not own_marks and row.state != NOT_RECORDED:
             unknown += 1
     states = {"failed" if row.state == "done" and row.seed not in values else row.state for row in rows}
     return CellNumber(
@@ -166,6 +173,8 @@ def _combine_states(states: set[str]) -> NumberStatus:
             return status
     if states == {"stopped"}:
         return "stopped"
+    if states <= {"done", NOT_RECORDED}:
+        return "not recorded"
     return "partial" if "done" in states else "pending"
 
 

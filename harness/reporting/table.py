@@ -26,7 +26,7 @@ from harness.config.labels import METHOD_COLUMN, title_dataset
 from harness.config.scale_notices import describe_unequal_lengths
 from harness.core.text import escape_controls, join_words, shorten_hashes
 from harness.reporting.baseline import compare_with_baseline
-from harness.reporting.frame import PRETRAIN_METRIC_PREFIX, tabulate_results
+from harness.reporting.frame import tabulate_results
 from harness.reporting.layouts.experiment_layout import rank_rows
 from harness.reporting.layouts.protocol_tables import (
     AUGMENTATION_TABLE,
@@ -52,7 +52,7 @@ from harness.reporting.statistics import (
 )
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
-from harness.specs.metrics import GRID_EDGE_FLAG
+from harness.specs.metrics import GRID_EDGE_FLAG, PRETRAIN_METRIC_PREFIX
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.results import Results

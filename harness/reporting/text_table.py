@@ -382,7 +382,7 @@ def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
     for column in table.layout.number_columns():
         numbers = _list_numbers(table, column)
         only_quotes = all(number.status == "quoted" for number in numbers if number)
-        if only_quotes or table.layout.is_diagnostic(column.metric):
+        if only_quotes or table.layout.is_diagnostic(column.metric) or not get_metric(column.metric).is_ranked:
             continue
         group = "" if rule.across_groups else column.group
         for row, number in zip(table.rows, numbers, strict=True):
@@ -474,7 +474,7 @@ def _explain_differences(table: Table) -> Iterator[str]:
 
 
 def _explain_absence(number: CellNumber) -> str:
-    if number.status in ("failed", "outdated", "diverged"):
+    if number.status in ("failed", "outdated", "diverged", "not recorded"):
         return number.status
     if number.status == "stopped":
         return "stopped early"

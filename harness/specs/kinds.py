@@ -16,7 +16,7 @@ from harness.core.paths import PACKAGE_FOLDER
 from harness.specs.base import EvaluationConfig, Spec
 from harness.specs.choice import CandidateGrid, ChoiceSpec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
-from harness.specs.metrics import NAMED_METRICS, Metric
+from harness.specs.metrics import NAMED_METRICS, PRETRAIN_METRIC_PREFIX, Metric
 from harness.specs.pretraining import PretrainSpec
 
 S = TypeVar("S")
@@ -55,8 +55,10 @@ def parse_spec(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment
 
 @cache
 def find_metric(name: str) -> Metric | None:
-    """Return the metric with a full name, such as `semi.valid.top1`; None for other values that runs report."""
+    """Return the metric with a full name, such as `semi.valid.top1`; None for other values that evaluations report."""
     declared = {metric.name: metric for metric in NAMED_METRICS}
+    if name.startswith(PRETRAIN_METRIC_PREFIX):  # a custom method may log any name
+        return declared.get(name, Metric(name, name.removeprefix(PRETRAIN_METRIC_PREFIX), "1", 3, is_ranked=False))
     for config in find_kinds().values():
         declared |= {metric.name: metric for metric in config.metrics}
     tested = name.replace(".valid.", ".")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
+PRETRAIN_METRIC_PREFIX = "pretrain."  # metrics logged during pretraining, such as alignment
 GRID_EDGE_FLAG = "grid_edge"  # set if an evaluation's best hyperparameter is the smallest or largest value tried
 ONLINE_TOP1 = "pretrain.online_top1"  # the accuracy of the online classifier on the test split
 REPRESENTATION_UNIFORMITY = "pretrain.representation_uniform"  # of the encoder's output, as in the RAFT paper
@@ -25,6 +26,8 @@ class Metric:
         guesses: the k of a top-k accuracy or error rate in percent; None for any other metric.
         higher_is_better: False for an error rate or a loss.
         number_format: a format such as `.2e` that replaces `digits`, for values that span orders of magnitude.
+        is_ranked: False if no direction is better, as for a norm. Such a column has no bold number.
+        is_counter: whether the metric counts from the start of the run, so that tables show its last value.
 
     """
 
@@ -35,6 +38,8 @@ class Metric:
     guesses: int | None = None
     higher_is_better: bool = True
     number_format: str = ""
+    is_ranked: bool = True
+    is_counter: bool = False
 
     def format_value(self, value: float) -> str:
         """Format a value of this metric for a table, with its trailing zeros."""
@@ -76,7 +81,7 @@ def validation_name(metric: str) -> str:
 
 
 def is_test_metric(metric: str) -> bool:
-    return metric in CLASSIFIER_SCORES or not (metric.startswith("pretrain.") or ".valid." in metric)
+    return metric in CLASSIFIER_SCORES or not (metric.startswith(PRETRAIN_METRIC_PREFIX) or ".valid." in metric)
 
 
 def trivial_flag(metric: str) -> str:
@@ -95,9 +100,8 @@ TOP5 = Metric("top5", "Top-5", "percent", 1, guesses=5)
 MEAN_PER_CLASS = Metric("mean_per_class", "Mean per class", "percent", 1, guesses=1)
 MAP11 = Metric("map11", "11-point mAP", "percent", 1)
 
-# Metrics with a fixed full name: mostly pretraining metrics, and properties of views and datasets.
-NAMED_METRICS = (
-    replace(TOP1, name="linear_raft.top1", digits=2),  # as the RAFT paper prints it
+# Everything that pretraining with a built-in method logs or scores. Any of these can be a column of a table.
+PRETRAINING_METRICS = (
     replace(TOP1, name="pretrain.top1"),
     replace(TOP5, name="pretrain.top5"),
     replace(TOP1, name=ONLINE_TOP1, title="Online top-1"),
@@ -107,6 +111,25 @@ NAMED_METRICS = (
     Metric("pretrain.align", "Align", "1", 3, higher_is_better=False, number_format=".2e"),
     Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False, number_format="z.2f"),
     Metric("pretrain.uniform", "Uniform (projections)", "1", 3, higher_is_better=False),
+    Metric("pretrain.knn_valid", "kNN accuracy (%)", "percent", 1),
+    Metric("pretrain.train_top1", "Training top-1", "percent", 1),
+    Metric("pretrain.representation_norm", "Representation norm", "1", 3, is_ranked=False),
+    Metric("pretrain.projection_norm", "Projection norm", "1", 3, is_ranked=False),
+    Metric("pretrain.gradient_norm", "Gradient norm", "1", 3, is_ranked=False),
+    Metric("pretrain.learning_rate", "Learning rate", "1", 3, is_ranked=False),
+    Metric("pretrain.tau", "τ", "1", 5, is_ranked=False),
+    Metric("pretrain.updates", "Steps", "count", 0, is_ranked=False, is_counter=True),
+    Metric("pretrain.ema_updates", "EMA updates", "count", 0, is_ranked=False, is_counter=True),
+    Metric("pretrain.skipped_updates", "Skipped steps", "count", 0, is_ranked=False, is_counter=True),
+    Metric("pretrain.loss_scale", "Loss scale", "1", 3, is_ranked=False),
+    Metric("pretrain.images_per_s", "Images per second", "count", 0, is_ranked=False),
+    Metric("pretrain.stalled_ms", "Waiting for data (ms)", "1", 3, is_ranked=False),
+)
+
+# Metrics with a fixed full name, including the properties of views and datasets.
+NAMED_METRICS = (
+    replace(TOP1, name="linear_raft.top1", digits=2),  # as the RAFT paper prints it
+    *PRETRAINING_METRICS,
     Metric("views.t", "T", "share", 1),
     Metric("views.t_prime", "T'", "share", 1),
     Metric("split.classes", "Classes", "count", 0),

@@ -394,4 +394,4 @@ def _is_figure_finished(figure: PaperFigure, tables: Mapping[str, Table]) -> boo
 def _are_finished(numbers: Iterable[CellNumber]) -> bool:
     """Return whether each of our numbers has at least one finished or diverged seed."""
     expected = [number for number in numbers if number.status != "quoted"]
-    return all(number.ours is not None or number.diverged for number in expected)
+    return all(number.has_outcome for number in expected)

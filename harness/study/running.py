@@ -162,7 +162,7 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set
         if not table.has_results:
             continue
         write_table(table, folders[name])
-        has_a_seed = all(number.seeds or number.diverged for number in table.expected_numbers)
+        has_a_seed = all(number.has_outcome for number in table.expected_numbers)
         awaits_more = any(number.status == "partial" for number in table.expected_numbers)
         if has_a_seed and awaits_more and name not in with_a_seed:
             with_a_seed.add(name)

@@ -92,8 +92,8 @@ def test_status(seeds: list[tuple[str | None, str | None]], status: str, finishe
     assert number.ours == (50.0 if finished else None)
 
 
-@pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, None])
-def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None:
+@pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
+def test_a_seed_without_a_finite_number_is_left_out(value: float) -> None:
     number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
     assert (number.ours, number.half_range, number.values) == (70.5, 0.5, {0: 70.0, 2: 71.0})
     assert (number.status, number.seeds, number.seeds_required, number.marks["not_finite"]) == ("failed", 2, 3, 1)
@@ -105,6 +105,15 @@ def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None
         "failed",
         1,
     )
+
+
+def test_a_finished_seed_without_the_metric_has_not_failed() -> None:
+    number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, None, 71.0))], None)
+    assert (number.ours, number.status, number.seeds, number.marks) == (70.5, "not recorded", 2, {})
+    alone = _aggregate([_seed("done", "done", None)], None)
+    assert (alone.ours, alone.status, alone.marks, alone.has_outcome) == (None, "not recorded", {}, True)
+    waiting = _aggregate([_seed("done", "done", None), _seed(None, None, seed=1)], None)
+    assert (waiting.status, waiting.has_outcome) == ("pending", False)
 
 
 STATES = st.sampled_from([None, "running", "done", "failed", "diverged", "retired"])

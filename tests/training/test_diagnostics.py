@@ -16,6 +16,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import read_table_layout
 from harness.specs.diagnosis import COLLAPSED_BELOW_RANK, COLLAPSED_BELOW_SPREAD, LAST_REPORTS, is_collapsed
+from harness.specs.metrics import CLASSIFIER_SCORES, PRETRAINING_METRICS
 from harness.specs.pretraining import PretrainSpec
 from harness.training.diagnostics import (
     SECTORS,
@@ -27,8 +28,8 @@ from harness.training.diagnostics import (
     uniformity,
 )
 from harness.training.distributed import Ranks
-from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import BYOL, mechanism_spec, pretrain_spec
+from harness.training.pretraining import OnlineKnn, Pretraining
+from tests.support.runs.small_pretrainings import BYOL, SIMCLR, mechanism_spec, pretrain_spec, supervised_spec
 
 
 def test_evenly_distributed_directions_have_spread_1() -> None:
@@ -67,6 +68,18 @@ def test_pretraining_reports_the_lengths_of_representations_and_projections(digi
         reported = task.last_metrics()
     assert reported["representation_norm"] == pytest.approx(np.linalg.norm(representations, axis=1).mean(), rel=1e-5)
     assert reported["projection_norm"] == pytest.approx(np.linalg.norm(projections, axis=1).mean(), rel=1e-5)
+
+
+def test_the_declared_metrics_are_the_logged_metrics(digits: Dataset) -> None:
+    logged = {"images_per_s", "stalled_ms"}  # the loop adds these
+    knn = OnlineKnn(lambda _: {"top1": 0.0}, times=1000)
+    for spec in (pretrain_spec(BYOL, precision="float16"), pretrain_spec(SIMCLR), supervised_spec()):
+        with closing(Pretraining(spec, digits, Ranks.join(8, 8), online_knn=knn)) as task:
+            task.measure_next_gradient()
+            task.update(0, next(task.feed(0)))
+            logged |= task.last_metrics().keys()
+    declared = {metric.name for metric in PRETRAINING_METRICS} - set(CLASSIFIER_SCORES)
+    assert {f"pretrain.{name}" for name in logged} == declared, "update PRETRAINING_METRICS in specs/metrics.py"
 
 
 def test_rafts_columns_follow_its_definitions(digits: Dataset) -> None:

@@ -32,6 +32,7 @@ from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
 from harness.reporting.frame import list_hidden_cells, score_cells
 from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
+from harness.reporting.layouts.added_metrics import add_metrics
 from harness.reporting.layouts.table_layout import (
     GROUP_KEY,
     NO_GROUP,
@@ -87,6 +88,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
     _check_rivals_can_compete(expansion)
     layout = adapt_papers_layout(expansion) or _derive_layout(add_paper_names(expansion))
+    layout = add_metrics(layout, expansion)
     _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, expansion))
     _check_names(
         experiment, "published", experiment.display.published, {cell.row for cell in expansion.declared.values()}

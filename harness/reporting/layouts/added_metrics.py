@@ -1,0 +1,50 @@
+"""Add a column to a table for each pretraining metric that an experiment lists under `metrics:`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from harness.config.expanded_table import ExpandedTable
+from harness.core.from_dict import unknown_name_message
+from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
+from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS
+
+
+def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+    """Return the layout with the additional columns; raise ConfigError for a metric that no run can log."""
+    added = expansion.experiment.display.metrics
+    if not added:
+        return layout
+    _check_names(expansion)
+
+    def extend(metrics: Iterable[str]) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((*metrics, *added)))
+
+    layout = replace(layout, cell_metrics={cell: extend(own) for cell, own in layout.cell_metrics.items()})
+    if not any(group.metrics for group in layout.groups.values()):
+        return replace(layout, metrics=extend(layout.metrics))
+    groups = dict(layout.groups)
+    for name in _list_distinct_groups(layout, expansion):
+        groups[name] = replace(groups[name], metrics=extend(layout.group_metrics(name)))
+    return replace(layout, groups=groups)
+
+
+def _check_names(expansion: ExpandedTable) -> None:
+    experiment = expansion.experiment
+    known = [metric.name for metric in PRETRAINING_METRICS]
+    has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in expansion.replicates)
+    for name in experiment.display.metrics:
+        may_be_custom = has_custom_method and name.startswith(PRETRAIN_METRIC_PREFIX)
+        if name not in known and not may_be_custom:
+            raise experiment.error("metrics", unknown_name_message(name, known, "pretraining metric"))
+
+
+def _list_distinct_groups(layout: TableLayout, expansion: ExpandedTable) -> list[str]:
+    """Return the column groups, but only the last of several groups that evaluate the same encoders."""
+    encoders = {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
+    group_by_encoders = {}
+    for group in layout.groups:
+        cells = [cells_by_group(row).get(group, "") for row in layout.rows]
+        group_by_encoders[tuple(map(encoders.get, cells))] = group
+    return list(group_by_encoders.values())

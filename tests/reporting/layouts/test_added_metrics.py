@@ -1,0 +1,81 @@
+"""Test the columns that an experiment's file adds with `metrics:`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.config.saving import is_superseded
+from harness.core.errors import ConfigError
+from harness.reporting.layouts.experiment_layout import build_layout
+from harness.reporting.notes import list_warnings
+from harness.reporting.text_table import find_best_numbers, legend_lines
+from harness.study.study import Study
+from harness.tracking.records import Record, RunsFolder
+from tests.support.messages import raises_naming
+from tests.support.sweeps import declare, expand_named, finish
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+NORM = "pretrain.gradient_norm"
+STEPS = "pretrain.updates"
+SWEEP = "recipe: byol_r50_300ep\ngrid: {tau: [0.9, 0.99]}\nseeds: 1\n"
+
+
+def write_experiment(keys: str, *metrics: str) -> str:
+    Path("mine.yaml").write_text(f"name: mine\n{keys}metrics: [{', '.join(metrics)}]\n")
+    return "mine.yaml"
+
+
+def list_columns(keys: str, *metrics: str) -> list[str]:
+    (expansion,) = Study(write_experiment(keys, *metrics)).selection.expansions
+    return [column.metric for column in build_layout(expansion).number_columns()]
+
+
+def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
+    write: Callable[..., Record], runs: RunsFolder
+) -> None:
+    declare(["run", write_experiment(SWEEP)])
+    expansion = expand_named("mine")
+    finish(write, "mine", dict.fromkeys(expansion.cells, 50.0))
+    newer, older = [one for one in expansion.replicates if one.pretraining]
+    for step in range(1, 8):
+        runs.metric_log(newer.encoder_key).append(10 * step - 5, {NORM: 1000.0}, is_brief=True)
+        runs.metric_log(newer.encoder_key).append(10 * step, {STEPS: 10.0 * step, NORM: step, "pretrain.tau": math.nan})
+        runs.metric_log(older.encoder_key).append(10 * step, {STEPS: 20.0 * step})
+
+    study = Study(write_experiment(SWEEP, NORM, STEPS))
+    assert not is_superseded(study.selection.expansions[0].experiment)
+    (table,) = study.report().tables.values()
+    assert table.numbers[newer.cell, NORM].ours == (3 + 4 + 5 + 6 + 7) / 5
+    assert table.numbers[newer.cell, STEPS].ours == 70
+    missing = table.numbers[older.cell, NORM]
+    assert (missing.ours, missing.status, missing.marks) == (None, "not recorded", {})
+    assert any(missing.status in line for line in legend_lines(table))
+    assert not any("NaN" in warning for warning in list_warnings(table))
+    assert STEPS not in {metric for _, metric, _ in find_best_numbers(table)}
+
+    (table,) = Study(write_experiment(SWEEP, "pretrain.tau")).report().tables.values()
+    assert table.numbers[newer.cell, "pretrain.tau"].marks == {"not_finite": 1}
+
+
+@pytest.mark.parametrize(
+    ("keys", "columns"),
+    [
+        (SWEEP + "evaluate: [linear_imagenet, knn_imagenet]\n", 1),
+        ("extends: table5b\n", 1),
+        ("extends: table16\n", 2),
+    ],
+    ids=["two evaluations", "a paper's table", "a group for each method"],
+)
+def test_a_metric_has_one_column_for_each_encoder_of_a_row(keys: str, columns: int) -> None:
+    assert list_columns(keys, NORM).count(NORM) == columns
+
+
+def test_only_a_custom_method_can_log_an_undeclared_metric() -> None:
+    term = "pretrain.term_variance"
+    assert term in list_columns("methods: [vicreg]\n", term)
+    with raises_naming(ConfigError, term, "mine.yaml:5"):
+        list_columns(SWEEP, term)
