@@ -20,7 +20,7 @@ from tests.support import copy_declarations
 USER_PREFIXES = ("HARNESS_", "MLFLOW_", "RAY_", "SLURM_")
 USER_VARIABLES = ("PROFILE", "MAKEFLAGS")  # in MAKEFLAGS, `make test SEEDS=3` passes its variables to nested makes
 # These variables configure the tests themselves, or name a folder for temporary files.
-KEPT_VARIABLES = ("HARNESS_CHROMIUM", "HARNESS_SEQUENCES", "HARNESS_WRITE_GOLDEN", "RAY_TMPDIR")
+KEPT_VARIABLES = ("HARNESS_CHROMIUM", "HARNESS_FIRST_SEED", "HARNESS_SEQUENCES", "HARNESS_WRITE_GOLDEN", "RAY_TMPDIR")
 
 
 @contextmanager
