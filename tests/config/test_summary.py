@@ -74,7 +74,7 @@ def test_a_built_in_table_is_marked_only_if_it_is_scaled_down() -> None:
 
 def test_a_saved_sweep_calls_its_rows_in_the_users_words() -> None:
     declare(["sweep", "byol", "--grid", "ema_decay=0,0.9"])
-    first, second, *_ = map(run_title, Study("byol-ema_decay").plan().todo)
+    first, second, *_ = map(run_title, Study("byol-tau").plan().todo)
     assert mentions(first, "BYOL", "ema_decay=0")
     assert mentions(second, "BYOL", "ema_decay=0.9")
 
