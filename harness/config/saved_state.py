@@ -16,8 +16,7 @@ from harness.core.paths import display_path
 from harness.core.text import print_notice
 
 STATE_FILE = "saved.json"  # in the folder of a saved experiment
-# the keys of an experiment's file that change the spec of no run
-_OTHER_KEYS = ("name", "seeds", "snapshot_every", *(key.name for key in fields(Display)))
+WORDING_KEYS = ("snapshot_every", *(key.name for key in fields(Display)))  # they change no run
 
 
 @dataclass(frozen=True)
@@ -75,7 +74,8 @@ def list_profiles(name: str) -> list[str]:
 
 def hash_settings(definition: Mapping[str, Any]) -> str:
     """Return a hash of the content of a saved experiment's file, without its name, seeds and display."""
-    return hash_data({key: value for key, value in definition.items() if key not in _OTHER_KEYS})
+    others = ("name", "seeds", *WORDING_KEYS)
+    return hash_data({key: value for key, value in definition.items() if key not in others})
 
 
 def hash_data(data: object) -> str:

@@ -36,7 +36,7 @@ from harness.config.names import (
     read_user_file,
 )
 from harness.config.profile import choose_precision
-from harness.config.saved_state import STATE_FILE, SavedState, Setup, hash_settings, read_state
+from harness.config.saved_state import STATE_FILE, WORDING_KEYS, SavedState, Setup, hash_settings, read_state
 from harness.config.setting_files import map_encoders
 from harness.config.site_settings import experiments_folder
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
@@ -51,7 +51,6 @@ from harness.specs.datasets import dataset_facts
 REPORT_FOLDER = "report"  # used instead of the profile's name if the runs do not depend on the profile
 ORIGINALS_FILE = "originals.json"  # in the folder of a saved experiment
 _WRITE_REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
-_WORDING_KEYS = {"metrics", "legend", "notes", "snapshot_every", *DISPLAY_OPTIONS}  # they change no run
 _TEXT_OPTIONS = ("--label", "--caption")
 
 
@@ -157,7 +156,7 @@ def read_saving_time(name: str) -> float | None:
 def is_superseded(experiment: Experiment) -> bool:
     """Return whether the definition saved under an experiment's name has different runs."""
     changes = list_changes(experiment) or []
-    return any(key not in _WORDING_KEYS for key in changes)
+    return any(key not in WORDING_KEYS for key in changes)
 
 
 def list_own_texts(experiment: Experiment) -> list[str]:
