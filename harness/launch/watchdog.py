@@ -185,8 +185,11 @@ def _choose_timeout_s(watched: _Watched, progress: RunProgress | None) -> float:
         return watched.timeout_s
     if watched.first_step is None:
         watched.first_step = progress.done
+    speed = progress.steady_updates_per_s  # `updates_per_s` includes compilation, and would allow days of silence
+    if not speed:
+        return watched.timeout_s
     is_training = progress.done not in (watched.first_step, progress.total)
-    return max(MIN_STALL_TIMEOUT_S if is_training else watched.timeout_s, STALL_UPDATES / progress.updates_per_s)
+    return max(MIN_STALL_TIMEOUT_S if is_training else watched.timeout_s, STALL_UPDATES / speed)
 
 
 def signal_processes(processes: Sequence[LeaseOwner], number: signal.Signals) -> None:

@@ -23,6 +23,7 @@ from harness.launch.driver import TrialSetup
 from harness.planning.gpus import Resources
 from harness.planning.plan import Plan, PlannedRun
 from harness.tracking.attempts import Attempt
+from harness.training.loop import TrainingProgress
 from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
@@ -64,7 +65,7 @@ class WatchedTrial:
         return self.setup.context.runs_folder.attempt_folder(self.runs[place].key)
 
     def report(self, done: int, place: int = 0, updates_per_s: float = 1.0) -> None:
-        progress = RunProgress(done=done, total=100, updates_per_s=updates_per_s, spent_s=0.0, time_unix_s=0.0)
+        progress = RunProgress(done, 100, updates_per_s, 0.0, 0.0, steady_updates_per_s=updates_per_s)
         (self.find_folder(place) / "progress.json").write_text(json.dumps(asdict(progress)))
 
     def survives(self, hours: float) -> bool:
@@ -141,6 +142,14 @@ def test_a_run_that_stalls_in_training_or_scoring_is_killed(
         assert trial.survives(0.9)
     trial.report(done, updates_per_s=updates_per_s)
     assert trial.survives(hours)
+    assert not trial.survives(2 * MINUTE)
+
+
+def test_a_slow_compilation_is_not_taken_for_the_usual_time_of_a_step(trial: WatchedTrial) -> None:
+    trial.begin()
+    observer = run_observer.RunObserver(trial.find_folder(), lambda: None)
+    observer.progress(TrainingProgress(done=1, total=100, seconds=300.0, resumed_at=0))
+    assert trial.survives(2)
     assert not trial.survives(2 * MINUTE)
 
 
