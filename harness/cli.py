@@ -62,6 +62,7 @@ COMMAND_GROUPS = {
         "explain": Command("show which runs produced a number, and their costs", "table5b:byol"),
         "config": Command("list the settings of a recipe, or of this machine or cluster", "settings byol lr"),
         "mlflow": Command("open the MLflow UI, or sync all runs to MLflow", "ui --port 5001"),
+        "accept-code": Command("keep results after a harmless edit to the harness", "table5b --reason 'added LAMB'"),
         "clean": Command("delete caches, experiments or runs (asks first; also `rm`), or retire runs", "table5b"),
     },
 }

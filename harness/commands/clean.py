@@ -19,7 +19,7 @@ from harness.planning.site import Site, read_site
 from harness.study.profiles import find_profile, find_saved_name
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.removal import Usage
-from harness.study.sync import open_mlflow, sync_home
+from harness.study.sync import update_mlflow
 from harness.tracking.cleanup import (
     WRITE_REMEDY,
     Garbage,
@@ -32,9 +32,7 @@ from harness.tracking.cleanup import (
     retire_runs,
 )
 from harness.tracking.records import Record
-from harness.tracking.results import TrackingError
 from harness.tracking.run_index import name_indexed_runs
-from harness.tracking.sqlite_file import find_sqlite_file
 
 KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table
 SPARED = "keeping these pretraining runs, which other experiments may need; give their run keys to include them:"
@@ -236,7 +234,7 @@ def _remove(named: _Named, usage: Usage, profile: str, site: Site, yes: bool) ->
             if not usage.is_queued(name):
                 forget_profile(name, profile)
         if named.owners or keys:
-            _update_mlflow(site, [(profile, name) for name in saved if name not in saved_names()])
+            update_mlflow(site, [(profile, name) for name in saved if name not in saved_names()])
 
     _delete_files(partial(_list_files, keys, named.experiments, usage, site), yes, forget)
 
@@ -317,17 +315,5 @@ def _announce(action: str, records: Sequence[Record], site: Site) -> int:
     """Tell the user and MLflow which runs were retired or restored."""
     for record in records:
         print_line(f"{action} {record.kind} {record.key}")
-    _update_mlflow(site)
+    update_mlflow(site)
     return 0
-
-
-def _update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
-    """Sync the results directory, and hide the `removed` experiments, which are given by profile and name."""
-    file = find_sqlite_file(site.tracking_uri)
-    try:
-        if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
-            sync_home(site)
-            for profile, name in removed:
-                open_mlflow(site).hide_experiment(profile, name)
-    except TrackingError as error:
-        print_notice(f"{error}; `harness mlflow sync` updates MLflow later")

@@ -23,6 +23,7 @@ from harness.reporting.explain import (
 )
 from harness.study.profiles import find_profile
 from harness.study.references import resolve_cell, resolve_run_key
+from harness.tracking.accepted_code import add_acceptances
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results
 from harness.tracking.run_index import name_indexed_runs
@@ -85,7 +86,7 @@ def _read_run(key: str, site: Site) -> dict[str, Any]:
     record = site.runs.read(key)
     assert record is not None, "resolve_run_key has found the record of this run"
     check = InputCheck(site.runs.read, site.runs.datasets)
-    facts = asdict(check.hide_outdated_scores(record))
+    facts = asdict(add_acceptances(check.hide_outdated_scores(record), site.runs))
     if check.is_outdated(record):
         facts["state"] = OUTDATED
     return facts

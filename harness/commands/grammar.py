@@ -1,4 +1,4 @@
-"""The targets and options shared by `run`, `plan`, `smoke-test`, `doctor`, `status` and `report`."""
+"""The targets and options shared by `run`, `plan`, `smoke-test`, `doctor`, `status`, `report` and `accept-code`."""
 
 from __future__ import annotations
 

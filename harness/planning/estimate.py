@@ -162,7 +162,7 @@ def warn_of_changed_code(runs: Sequence[NeededRun]) -> None:
     if changed:
         files = name_files(chain.from_iterable(run.changed_files for run in changed))
         problem = f"computed by code that has changed since ({files})"
-        remedy = "if the change affects results, repeat these runs with `run --redo-changed`"
+        remedy = "if the change affects results, repeat these runs with `run --redo-changed`; if not, use `accept-code`"
         print_notice(f"{name_runs(changed)}: {problem}; {remedy}")
 
 

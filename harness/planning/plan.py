@@ -29,6 +29,7 @@ from harness.specs.choice import NETWORK_FILE, ChoiceSpec
 from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import ImportedEncoderSpec, find_reference
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.accepted_code import add_acceptances
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.code_version import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck, needs_rescoring
@@ -249,7 +250,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
         status, record = reader.read(key, spec, rivals)
         changed_files: tuple[str, ...] = ()
         if record is not None and status in (*FINISHED_STATES, "interrupted", "failed"):  # these two would resume
-            changed_files = find_changed_files(record, specs, runs)
+            changed_files = find_changed_files(add_acceptances(record, runs), specs, runs)
         expansion, first = uses[key][0]
         run = NeededRun(
             key=key,

@@ -22,7 +22,9 @@ from harness.reporting.requested import limit_seeds
 from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import is_test_metric
+from harness.tracking.accepted_code import describe_acceptance
 from harness.tracking.inputs import OUTDATED
+from harness.tracking.records import Acceptance
 from harness.tracking.results import Results, list_scores
 
 RECORD_FACTS = (
@@ -87,6 +89,7 @@ def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any
     scores = {name: value for name, value in list_scores(record).items() if not (hides_test and is_test_metric(name))}
     facts: dict[str, Any] = {"state": results.state(key), "results": scores, "flags": record.flags}
     facts |= {name: getattr(record, name) for name in RECORD_FACTS}
+    facts["accepted"] = [asdict(acceptance) for acceptance in record.accepted]
     facts["earlier_commits"] = [origin.commit for origin in record.earlier]
     if facts["state"] == OUTDATED:  # these are no longer results of the cell
         del facts["results"], facts["flags"], facts["selection"]
@@ -122,11 +125,13 @@ def summarize_run(run: dict[str, Any]) -> dict[str, str]:
 
 
 def list_remarks(run: dict[str, Any]) -> Iterator[str]:
-    """Yield the error of a run, and the caveats and leaks that affect its results."""
+    """Yield the error of a run, the caveats and leaks that affect its results, and the code accepted for it."""
     if run.get("error"):
         yield run["error"].strip().splitlines()[-1]
     yield from run.get("caveats", ())
     yield from run.get("leaks", ())
+    for acceptance in run.get("accepted", ()):
+        yield describe_acceptance(Acceptance(**acceptance))
 
 
 def format_details(explained: dict[str, Any]) -> Iterator[str]:

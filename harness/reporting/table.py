@@ -54,6 +54,7 @@ from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import GRID_EDGE_FLAG, PRETRAIN_METRIC_PREFIX
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.accepted_code import describe_acceptance
 from harness.tracking.code_version import find_changed_files, name_files
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile
@@ -515,6 +516,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     if changed_code and not commits:  # for an exported file, `describe_origin` reports the change
         cells = [f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items()]
         notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {'; '.join(cells)}.")
+    notes += _describe_accepted_code(expansion, results)
     legend = (
         *layout.legend,
         *describe_methods(expansion),
@@ -532,6 +534,19 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
         changed_code=dict(changed_code),
         exported_commits=commits,
     )
+
+
+def _describe_accepted_code(expansion: ExpandedTable, results: Results) -> Iterator[str]:
+    """Yield a note for each change of code that the user has accepted, with the cells and seeds that depend on it."""
+    seeds_by_statement = defaultdict[str, list[str]](list)
+    for replicate in expansion.replicates:
+        finished = results.finished(replicate.keys)
+        sources = results.list_sources(replicate.encoder) if finished else {}
+        for record in (*finished, *results.list_records(sources)):
+            for acceptance in record.accepted:
+                seeds_by_statement[describe_acceptance(acceptance)].append(f"{replicate.cell} seed {replicate.seed}")
+    for statement, seeds in seeds_by_statement.items():
+        yield escape_controls(f"Some runs were {statement}: {'; '.join(dict.fromkeys(seeds))}.")
 
 
 def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[str]]) -> Iterator[str]:

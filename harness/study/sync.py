@@ -30,6 +30,7 @@ from harness.study.sharing import pack_definitions
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
 from harness.tracking.run_index import list_seeds, read_all_indexes, read_index
+from harness.tracking.sqlite_file import find_sqlite_file
 
 if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
@@ -98,6 +99,18 @@ def sync_home(site: Site) -> int:
             folder = experiment_folder(replace(expansion.experiment, name=name_owner(name)), profile)
             send_files([expansion], list_folder(folder), site)
     return mlflow.rows_sent
+
+
+def update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
+    """Sync the results directory, and hide the `removed` experiments, which are given by profile and name."""
+    file = find_sqlite_file(site.tracking_uri)
+    try:
+        if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
+            sync_home(site)
+            for profile, name in removed:
+                open_mlflow(site).hide_experiment(profile, name)
+    except TrackingError as error:
+        print_notice(f"{error}; `harness mlflow sync` updates MLflow later")
 
 
 def _has_begun(expansion: ExpandedTable, results: Results) -> bool:

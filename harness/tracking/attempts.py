@@ -40,6 +40,7 @@ from harness.core.files import (
 from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.records import (
+    ACCEPTED_CODE_FILE,
     CHECKPOINTS_FOLDER,
     FINISHED_STATES,
     METRICS_FILE,
@@ -58,7 +59,15 @@ from harness.tracking.records import (
 # A new attempt gets these files from the previous attempt. Checkpoints are copied first, so that the copied snapshots
 # and metrics are complete up to the copied checkpoint.
 INHERITED_FOLDERS = (CHECKPOINTS_FOLDER, SNAPSHOTS_FOLDER)
-INHERITED_FILES = (*INHERITED_FOLDERS, "selection.json", PROGRESS_FILE, METRICS_FILE, SYSTEM_METRICS_FILE)
+SELECTION_FILE = "selection.json"
+INHERITED_FILES = (
+    *INHERITED_FOLDERS,
+    SELECTION_FILE,
+    ACCEPTED_CODE_FILE,
+    PROGRESS_FILE,
+    METRICS_FILE,
+    SYSTEM_METRICS_FILE,
+)
 MAX_DEATHS_IN_A_ROW = 20  # a run fails after this many processes in a row have died without saving a new checkpoint
 
 

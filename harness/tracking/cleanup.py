@@ -50,7 +50,7 @@ def retire_runs(runs: RunsFolder, keys: Collection[str], reason: str) -> list[Re
     for record in chosen:
         is_alone = record.is_retired_alone or set(keys).isdisjoint(_list_input_keys(record))
         retired.append(replace(record, state="retired", error=reason, is_retired_alone=is_alone))
-    with _explain_write_error(runs):
+    with explain_write_error(runs):
         _refuse_busy_runs(runs, chosen)
         for record in chosen:
             if record.state != "retired":
@@ -74,7 +74,7 @@ def restore_runs(runs: RunsFolder, keys: Collection[str]) -> list[Record]:
         if retirement.finished.key in named or follows_input:
             chosen.append(retirement)
     restored = [retirement.finished for retirement in chosen]
-    with _explain_write_error(runs):
+    with explain_write_error(runs):
         _refuse_busy_runs(runs, restored)
         for attempt, record, _ in chosen:
             last = runs.attempt_folder(record.key)
@@ -136,7 +136,7 @@ def _refuse_busy_runs(runs: RunsFolder, records: Iterable[Record]) -> None:
 
 
 @contextmanager
-def _explain_write_error(runs: RunsFolder) -> Iterator[None]:
+def explain_write_error(runs: RunsFolder) -> Iterator[None]:
     try:
         yield
     except OSError as error:

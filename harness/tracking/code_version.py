@@ -29,7 +29,7 @@ from harness.specs.base import RunSpec, Spec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import is_public, original_facts
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import Record, RunsFolder, digest_json
+from harness.tracking.records import Acceptance, Record, RunsFolder, digest_json
 
 # A pattern names a module, or a package with all its modules. A leading `!` excludes; the last match wins.
 SHARED_FILES = (
@@ -64,6 +64,7 @@ COSTS_MODULE = "harness.specs.costs"
 COST_TYPES = re.compile(r"\b(CostTable|WorkloadShape)\b")  # a function with these in its signature is an estimate
 CODE_FOLDER = "code"  # in HARNESS_HOME; stores the per-file hashes behind each code digest
 UNKNOWN_FILES = "files unknown"
+DATASET_FACTS = "the facts of"  # followed by a dataset's name, this stands for its metadata among the files
 MOST_NAMED_FILES = 3
 
 
@@ -109,15 +110,19 @@ def remember_code(runs: RunsFolder, spec: RunSpec) -> None:
 def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFolder | None) -> tuple[str, ...]:
     """Return the files and packages that have changed since a run. Without `runs`, their names are unknown.
 
-    `specs` must contain the specs of the run and of its candidates.
+    Nothing counts as changed if the user has accepted the present code for the run. `specs` must contain the specs of
+    the run and of its candidates.
     """
-    spec = specs[record.key]
-    if isinstance(spec, ChoiceSpec):
-        spec = specs[spec.candidates[0]]
+    spec = _find_computing_spec(record, specs)
     if not isinstance(spec, RunSpec):  # an imported encoder
         return ()
+    present = code_digest(spec)
+    equivalent = {"", present}
+    for acceptance in record.accepted:
+        if acceptance.code == present:
+            equivalent.update(acceptance.computed_by)
     changed = set(_find_changed_packages(record)) if runs else set()
-    for digest in set(record.code_digests) - {"", code_digest(spec)}:
+    for digest in set(record.code_digests) - equivalent:
         if runs is None:
             changed.add(UNKNOWN_FILES)
             continue
@@ -134,13 +139,37 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFold
     return tuple(sorted(changed))
 
 
+def make_acceptance(record: Record, specs: Mapping[str, Spec], reason: str, commit: str) -> Acceptance:
+    """Return the statement that the installed code and packages give the same results as those that computed a run."""
+    spec = _find_computing_spec(record, specs)
+    assert isinstance(spec, RunSpec), "no code computes an imported encoder"
+    pins = dict.fromkeys(f"{name}=={installed}" for name, _, installed in _list_replaced_packages(record))
+    return Acceptance(
+        computed_by=record.code_digests, code=code_digest(spec), commit=commit, packages=" ".join(pins), reason=reason
+    )
+
+
+def _find_computing_spec(record: Record, specs: Mapping[str, Spec]) -> Spec:
+    """Return the spec that determines a run's code; for a selection run, the spec of a candidate."""
+    spec = specs[record.key]
+    return specs[spec.candidates[0]] if isinstance(spec, ChoiceSpec) else spec
+
+
 def _find_changed_packages(record: Record) -> Iterator[str]:
-    """Yield the packages of a run's method or encoder whose installed version differs, without importing them."""
+    """Yield the packages of a run whose installed version differs, unless the user has accepted this version."""
+    accepted = {pin for acceptance in record.accepted for pin in acceptance.packages.split()}
+    for name, version, installed in _list_replaced_packages(record):
+        if f"{name}=={installed}" not in accepted:
+            yield f"{name} {version}, now {installed}"
+
+
+def _list_replaced_packages(record: Record) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the run's version and the installed version of each package for which the versions differ."""
     for pin in record.packages.split():
         name, _, version = pin.partition("==")
         with suppress(metadata.PackageNotFoundError):  # it may be installed only on the cluster
             if (installed := metadata.version(name)) != version:
-                yield f"{name} {version}, now {installed}"
+                yield name, version, installed
 
 
 def name_files(files: Iterable[str]) -> str:
@@ -218,7 +247,7 @@ def _hash_facts(dataset: str) -> dict[str, str]:
     """Hash the metadata that a dataset's reader declares; for custom datasets, the run key already covers it."""
     if not is_public(dataset):
         return {}
-    return {f"the facts of {dataset}": digest_json(asdict(original_facts(dataset)))}
+    return {f"{DATASET_FACTS} {dataset}": digest_json(asdict(original_facts(dataset)))}
 
 
 def _code_file(runs: RunsFolder, digest: str) -> Path:

@@ -8,6 +8,7 @@
             record.json     the record with which it ended
             spool.jsonl     the log of metrics
             system.jsonl    the load of the CPU and the GPU
+            accepted.json   later code that the user has accepted for the run
         attempt-2/ ...
 
 The last attempt determines the state and the results of the run. A run without attempts, such as an imported encoder,
@@ -61,6 +62,7 @@ STARTED_FILE = "started.json"
 RECORD_FILE = "record.json"
 METRICS_FILE = "spool.jsonl"
 SYSTEM_METRICS_FILE = "system.jsonl"  # a MetricLog whose steps are all 0
+ACCEPTED_CODE_FILE = "accepted.json"  # see tracking/accepted_code.py
 PROGRESS_FILE = "progress.json"
 CHECKPOINTS_FOLDER = "checkpoints"
 SNAPSHOTS_FOLDER = "snapshots"  # see tracking/snapshots.py
@@ -92,12 +94,31 @@ class CodeVersion:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Acceptance:
+    """The user's statement that later code gives the same results as the code that computed a run.
+
+    Attributes:
+        computed_by: the digests of the code that had worked on the run.
+        code, commit: the digest and the commit of the accepted code.
+        packages: the accepted versions of the run's packages, in the form of `Record.packages`.
+
+    """
+
+    computed_by: tuple[str, ...]
+    code: str
+    commit: str
+    packages: str
+    reason: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class Record:
     """Everything that is known about one run.
 
     Attributes:
         commit, code: the commit and the digest of the code that computed the last part of the run.
         earlier: the code that computed earlier parts, if the run was interrupted.
+        accepted: the later code that the user has accepted; empty in the record's file, see `add_acceptances`.
         inputs: a digest of each of the run's inputs; tracking/inputs.py explains the names.
         output: a digest of the run's output, which other runs record among their inputs.
         results: the results of the run by the name of the metric; accuracies are in percent.
@@ -119,6 +140,7 @@ class Record:
     commit: str
     code: str = ""
     earlier: tuple[CodeVersion, ...] = ()
+    accepted: tuple[Acceptance, ...] = ()
     inputs: dict[str, str] = field(default_factory=dict)
     output: str = ""
     environment: dict[str, Any]

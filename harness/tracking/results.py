@@ -13,6 +13,7 @@ from harness.core.text import print_notice
 from harness.specs.base import Spec
 from harness.specs.encoders import find_reference
 from harness.specs.kinds import parse_spec
+from harness.tracking.accepted_code import add_acceptances
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.records import FINISHED_STATES, MetricPoint, Record, RecordError, RunsFolder
 from harness.tracking.run_index import Index, read_index
@@ -73,7 +74,9 @@ class Results:
 
         if self.runs and key not in self._local_records:
             record = self.runs.read_all([key], note_unreadable).get(key)
-            self._local_records[key] = self._check.hide_outdated_scores(record) if record else None
+            if record is not None:
+                record = add_acceptances(self._check.hide_outdated_scores(record), self.runs)
+            self._local_records[key] = record
         return self._local_records.get(key)
 
     def record(self, key: str) -> Record | None:

@@ -75,6 +75,7 @@ INVOCATIONS: dict[str, tuple[str, int, dict[str, str]]] = {
         {"HARNESS_ROOT": os.environ["HARNESS_ROOT"]},
     ),
     "export": ("table5b:byol", 0, {}),
+    "accept-code": ("table5b --reason test", 2, {}),
     "clean --retire": ("{key} --reason test", 0, {}),
     "clean": ("--yes", 0, {}),
     "mlflow ui": ("--port {port}", 0, {}),

@@ -13,7 +13,7 @@ from random import Random
 import pandas as pd
 import pytest
 
-from tests.support.stress.cheap_runs import DIVERGING_LR
+from tests.support.stress.cheap_runs import DIVERGING_LR, SHARED_CODE
 from tests.support.stress.command_model import (
     MOST_SEEDS,
     REFUSED,
@@ -128,7 +128,7 @@ class RandomCommands:
                 self.random.choice([self.redo, self.repeat_command, lambda _target: None])(target)
 
     def repeat(self) -> None:
-        redoing = [self.redo, self.repeat_command, self.redo_together, self.bring_up_to_date]
+        redoing = [self.redo, self.repeat_command, self.redo_together, self.bring_up_to_date, self.accept_code]
         self._choose(*redoing, self.change_seeds, self.change_seeds, self.try_other_profile, self.try_other_profile)
 
     def remove(self) -> None:
@@ -366,6 +366,21 @@ class RandomCommands:
                 if one.name == TABLE:  # a file shows every finished seed, also those of other experiments
                     theirs = {place: value for place, value in theirs.items() if place in shown.numbers}
                 assert theirs == shown.numbers, f"{one} differs in {source}"
+
+    def accept_code(self, target: Target) -> None:
+        """Accept an edit and then undo it, so that the general rules show whether the acceptance hides other edits."""
+        model = self.model
+        before = model.shown[target]
+        with model.check_step():
+            write_version(SHARED_CODE, 2)
+            model.command("accept-code", *self._address(target), "--reason", "a test")
+            accepted = model.workspace.show(target.name, profile=target.profile)
+            write_version(SHARED_CODE, model.versions[SHARED_CODE])
+        assert accepted.numbers == before.numbers
+        if not model.definitions[target].source:  # the runs of a source are accepted under its own name
+            assert REDO[0] not in accepted.warnings, f"{target} still warns about accepted code"
+        others = {line for line in before.warnings.splitlines() if REDO[0] not in line}
+        assert others <= set(accepted.warnings.splitlines()), "accepting code has silenced another warning"
 
     def clean(self, target: Target) -> None:
         model = self.model

@@ -1,0 +1,30 @@
+"""`harness accept-code`: keep results after an edit to the harness that does not affect them."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from typing import Any
+
+from harness.commands.grammar import add_study_arguments, has_target, make_study
+from harness.core.errors import ConfigError
+from harness.core.text import print_line, unique_notices
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_study_arguments(parser)
+    parser.add_argument(
+        "--reason",
+        required=True,
+        metavar="TEXT",
+        help="why the edit does not affect these results; shown in the notes of their tables and by `explain`",
+    )
+    parser.set_defaults(command=accept_code)
+
+
+@unique_notices()
+def accept_code(reason: str, **arguments: Any) -> int:
+    """Accept the present code for the runs of the named experiments."""
+    if not has_target(arguments):
+        raise ConfigError("name the experiments whose runs the edit does not affect, such as table5b")
+    make_study(arguments, print_line).accept_code(reason)
+    return 0

@@ -1,0 +1,52 @@
+"""Accept the present code for the runs of experiments, after an edit that does not affect their results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from harness.config.expanded_table import ExpandedTable
+from harness.core.errors import ConfigError
+from harness.core.text import Say, pluralize
+from harness.planning.plan import list_runs, name_runs
+from harness.specs.base import RunSpec
+from harness.tracking.accepted_code import store_acceptance
+from harness.tracking.cleanup import explain_write_error
+from harness.tracking.code_version import DATASET_FACTS, current_commit, find_changed_files, make_acceptance, name_files
+from harness.tracking.records import FINISHED_STATES, RunsFolder
+from harness.tracking.results import Results
+
+
+def accept_changed_runs(expansions: Sequence[ExpandedTable], reason: str, runs: RunsFolder, say: Say) -> None:
+    """Accept the present code for each run that other code has computed. Outdated and running runs are left out."""
+    if not reason.strip():
+        raise ConfigError("--reason is empty", "say why the change does not affect the results")
+    specs: dict[str, RunSpec] = {}
+    for expansion in expansions:
+        specs |= expansion.runs()
+
+    results = Results(runs)
+    commit = current_commit()
+    changed = []
+    files: set[str] = set()
+    for run in list_runs(expansions, runs):
+        record = results.record(run.key)
+        if record is None:
+            continue
+        # a report with `--from` has only the digests, so it also notices a new file that nothing imports
+        has_other_digest = run.status in FINISHED_STATES and find_changed_files(record, specs, None)
+        if run.changed_files or has_other_digest:
+            changed.append((run, make_acceptance(record, specs, reason.strip(), commit)))
+            files.update(run.changed_files)
+    if facts := [name for name in files if name.startswith(DATASET_FACTS)]:
+        problem = f"{name_files(facts)} have changed, and changed data cannot be accepted"
+        raise ConfigError(problem, "repeat the runs with `run --redo-changed`")
+    if not changed:
+        problem = "nothing to accept: the harness's code is unchanged or already accepted for these runs"
+        raise ConfigError(problem, "changed data, methods and transforms cannot be accepted, and need new runs")
+
+    with explain_write_error(runs):
+        for run, acceptance in changed:
+            store_acceptance(runs, run.key, acceptance)
+    say(f"accepted the present code for {pluralize(len(changed), 'run')}: {name_runs([run for run, _ in changed])}")
+    if files:
+        say(f"changed: {', '.join(sorted(files))}")
