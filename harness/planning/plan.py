@@ -30,7 +30,7 @@ from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import ImportedEncoderSpec, find_reference
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.accepted_code import add_acceptances
-from harness.tracking.attempts import attempt_seems_over
+from harness.tracking.attempts import attempt_seems_over, has_saved_work
 from harness.tracking.code_version import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck, needs_rescoring
 from harness.tracking.records import FINISHED_STATES, Record, RecordError, RunsFolder
@@ -249,7 +249,8 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
         rivals = names.pop() if len(names) == 1 else ""  # a run that is also needed elsewhere is never stopped early
         status, record = reader.read(key, spec, rivals)
         changed_files: tuple[str, ...] = ()
-        if record is not None and status in (*FINISHED_STATES, "interrupted", "failed"):  # these two would resume
+        would_resume = status in ("interrupted", "failed") and has_saved_work(runs.attempt_folder(key))
+        if record is not None and (status in FINISHED_STATES or would_resume):
             changed_files = find_changed_files(add_acceptances(record, runs), specs, runs)
         expansion, first = uses[key][0]
         run = NeededRun(

@@ -135,6 +135,9 @@ def begin_attempt(
         prepared.mkdir(parents=True)
         if continues:
             _inherit_files(previous_folder, prepared)
+        has_other_code = previous is not None and (record.earlier or record.packages != previous.packages)
+        if has_other_code and not has_saved_work(prepared):  # no result will depend on the earlier code or packages
+            record = replace(record, earlier=(), environment=first_record(None).environment)
         write_lease(prepared)
         write_json(prepared / STARTED_FILE, add_checksum(record))
         if not rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
@@ -153,6 +156,12 @@ def begin_attempt(
     attempt.end(failed)
     attempt.release()
     return failed
+
+
+def has_saved_work(folder: Path) -> bool:
+    """Return whether an attempt has a checkpoint, a snapshot or a recorded choice, which the next attempt keeps."""
+    files = [file for name in INHERITED_FOLDERS for file in list_folder(folder / name)]
+    return any(not file.name.startswith(".") for file in files) or shared_path_exists(folder / SELECTION_FILE)
 
 
 def must_start_again(record: Record, inputs: Mapping[str, str]) -> bool:

@@ -162,3 +162,28 @@ def test_a_damaged_acceptance_costs_no_result(workspace: Workspace) -> None:
     assert TRAINING_CODE in shown.warnings
     workspace.do(ACCEPT)
     assert not workspace.show("mine").warnings
+
+
+@pytest.mark.parametrize("checkpoints", [0, 1])
+def test_code_counts_only_if_the_run_resumes_from_its_work(
+    workspace: Workspace, cheap_runs: CheapRuns, checkpoints: int
+) -> None:
+    cheap_runs.interrupt_at = checkpoints
+    workspace.do(TRAINING, code=130)
+    cheap_runs.interrupt_at = None
+    write_version(TRAINING_CODE, 1)
+    assert (TRAINING_CODE in workspace.do("run mine").warnings) == bool(checkpoints)
+    assert (TRAINING_CODE in workspace.show("mine").warnings) == bool(checkpoints)
+
+
+def test_a_package_that_crashed_before_the_first_checkpoint_is_forgotten(
+    workspace: Workspace, cheap_runs: CheapRuns, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pins = ["numpy==0"]
+    monkeypatch.setattr("harness.execution.active_run.list_package_versions", lambda *_: pins)
+    cheap_runs.interrupt_at = 0
+    workspace.do(TRAINING, code=130)
+    cheap_runs.interrupt_at = None
+    pins[0] = f"numpy=={metadata.version('numpy')}"
+    workspace.do("run mine")
+    assert not workspace.show("mine").warnings
