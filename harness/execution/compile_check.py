@@ -65,7 +65,7 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     """Return whether a run compiles its networks and augmentation, and a note if it is slower than it could be.
 
     All processes of a run call this function together, and get the same answer. Raises ConfigError if the command's
-    work is long and one of them lacks a compiler, so that the run is retried on other nodes.
+    work is long and one of them cannot compile it, so that the run is retried on other nodes.
     """
     device = torch.device(context.device)
     is_gpu = can_compile_kernels(device) or compiler_warning(device) is not None
@@ -75,16 +75,32 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     if context.compiles is False or not spec.is_compiled:
         return False, None
     if context.compiles is None:
-        for missing in gather_objects(compiler_warning(device)):
-            if missing is not None:
-                return False, _accept_eager_mode(missing, sum(context.compiled_hours.values()))
-        for cause in gather_objects(_read_verdict(spec, context)):
-            if cause is not None:
-                return False, _describe_eager_mode(cause)
+        for obstacle in gather_objects(_find_obstacle(spec, context)):
+            if obstacle is not None:
+                return False, _accept_eager_mode(*obstacle)
     world, _ = world_and_rank()
     sizes = [getattr(spec, "model", None), spec.global_batch_size, spec.bn_batch_size, world]
     forget_other_code([_describe_check(spec, context), sizes])
     return True, None
+
+
+def _find_obstacle(spec: RunSpec, context: RunContext) -> tuple[str, float] | None:
+    """Return why this process cannot compile a run, and the command's GPU-hours that it cannot compile; else None."""
+    if missing := compiler_warning(torch.device(context.device)):
+        return missing, sum(context.compiled_hours.values())
+    cause = _read_verdict(spec, context)
+    return (cause, _sum_eager_hours(context, with_unchecked=True)) if cause else None
+
+
+def _sum_eager_hours(context: RunContext, *, with_unchecked: bool) -> float:
+    """Return the GPU-hours of the command's runs whose code has not passed the check on this type of GPU."""
+    runs = context.runs_folder
+    total = 0.0
+    for key, hours in context.compiled_hours.items():
+        spec = read_training_spec(runs, read_spec(runs, key, RunSpec))
+        if (with_unchecked or shared_path_exists(_verdict_file(spec, context))) and _read_verdict(spec, context):
+            total += hours
+    return total
 
 
 def check_compilations(keys: Iterable[str], context: RunContext) -> list[str]:
@@ -123,7 +139,7 @@ def check_compilation(key: str, context: RunContext) -> str | None:
             torch.cuda.empty_cache()
         write_json(path, {"code": _describe_check(spec, context), "differences": differences})
     cause = _read_verdict(spec, context)
-    return _accept_eager_mode(cause, context.compiled_hours.get(key, 0.0)) if cause else None
+    return _accept_eager_mode(cause, _sum_eager_hours(context, with_unchecked=False)) if cause else None
 
 
 def _accept_eager_mode(cause: str, hours: float) -> str:
@@ -133,10 +149,6 @@ def _accept_eager_mode(cause: str, hours: float) -> str:
             f"more than {MOST_EAGER_HOURS} GPU-hours of work cannot be compiled, and would be much slower: {cause}"
         )
         raise ConfigError(problem, "or set HARNESS_COMPILE=0 to accept the slower runs")
-    return _describe_eager_mode(cause)
-
-
-def _describe_eager_mode(cause: str) -> str:
     return f"not compiled (slower): {cause}"
 
 

@@ -327,9 +327,22 @@ def test_wrong_numbers_stop_a_command_only_if_the_affected_runs_are_long(
     monkeypatch.setattr(compile_check, "_compare", lambda *_: {"gradient": 2.0})
     monkeypatch.setattr(compile_check, "_compare_colours", lambda *_: 0.0)
     key = write_spec(runs, tiny[0])
-    assert "gradient" in check_compilation(key, replace(place, compiled_hours={key: 20.0, "other": 1000.0}))
-    with raises_naming(ConfigError, "gradient", list_verdicts(runs)[0], "HARNESS_COMPILE=0"):
-        check_compilation(key, replace(place, compiled_hours={key: 30.0}))
+    other = write_spec(runs, tiny[1])
+    place = replace(place, compiled_hours={key: 20.0, other: 20.0})
+    assert "gradient" in check_compilation(key, place)
+    with raises_naming(ConfigError, "gradient", "HARNESS_COMPILE=0"):
+        check_compilation(other, place)
+
+
+def test_long_work_does_not_run_slowly_on_a_type_of_gpu_that_was_not_checked(
+    runs: RunsFolder, place: RunContext, tiny: Tiny
+) -> None:
+    key = write_spec(runs, tiny[0])
+    is_compiled, note = decide_compilation(tiny[0], replace(place, compiled_hours={key: 20.0}))
+    assert not is_compiled
+    assert "HARNESS_COMPILE=1" in note
+    with raises_naming(ConfigError, "HARNESS_COMPILE=1", "HARNESS_COMPILE=0"):
+        decide_compilation(tiny[0], replace(place, compiled_hours={key: 30.0}))
 
 
 def _decide_without_compiler_on_rank_1(rank: int, place: RunContext) -> tuple[bool, str | None]:
