@@ -56,7 +56,7 @@ class NodeError(Exception):
 
 
 class UnusableGpuError(NodeError):
-    """A failure for which the node is certainly to blame, because its GPU has not passed the self-test."""
+    """A failure for which the node is to blame: its GPU fails the self-test, it hangs, or it has no compiler."""
 
 
 @contextmanager

@@ -22,7 +22,7 @@ import torch
 from ray import tune
 
 from harness.core.breakpoints import refuse_breakpoints
-from harness.core.devices import require_gpu
+from harness.core.devices import compiler_warning, require_gpu
 from harness.core.errors import CustomCodeError, UserError, describe_error
 from harness.core.files import is_listed
 from harness.core.parallel_map import start_daemon_call
@@ -135,7 +135,8 @@ def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | Nod
     try:
         return check_compilations(keys, context)
     except UserError as error:
-        return NodeError(str(error), [find_own_node()])
+        failure = UnusableGpuError if compiler_warning(torch.device(context.device)) else NodeError
+        return failure(str(error), [find_own_node()])
 
 
 def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) -> Report:

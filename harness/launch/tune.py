@@ -281,7 +281,8 @@ def _read_check(task: Any, key: str, setup: TrialSetup, name: str, hang: str, sa
     for line in list_relevant_lines(outputs):
         say(f"  {line}")
     problem = f"could not check the compiled code: {reason} (log: {display_path(log)})"
-    return NodeError(f"{problem}; HARNESS_COMPILE=0 disables compilation", setup.read_nodes(name))
+    failure = UnusableGpuError if hang else NodeError
+    return failure(f"{problem}; HARNESS_COMPILE=0 disables compilation", setup.read_nodes(name))
 
 
 def _count_retries(node_count: int) -> int:

@@ -132,18 +132,20 @@ def test_broken_probes_that_train_together_move_a_job_only_once(
     assert one_node_job.exists() == moves
 
 
-@pytest.mark.parametrize("is_gpu_faulty", [True, False], ids=["faulty GPU", "broken code"])
+@pytest.mark.parametrize("fault", ["GPU", "compiler", "code"])
 def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
-    one_node_job: Path, place: RunContext, is_gpu_faulty: bool, monkeypatch: pytest.MonkeyPatch
+    one_node_job: Path, place: RunContext, fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The free node would otherwise end one job of the array after another."""
+    is_gpu_faulty = fault == "GPU"
+    monkeypatch.setattr(trial, "compiler_warning", lambda _: "no gcc" if fault == "compiler" else None)
     monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
     monkeypatch.setattr(trial, "check_compilations", Mock(side_effect=ConfigError("compiler")))
     monkeypatch.setattr(trial, "find_own_node", lambda: "node")
     monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
     with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
         tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(8), lambda _: None)
-    assert one_node_job.exists() == is_gpu_faulty
+    assert one_node_job.exists() == (fault != "code")
 
 
 @dataclass
