@@ -106,7 +106,11 @@ exclude_node() {
 # Run a command, and send it SIGTERM if the job must stop or Ray has exited. Only the command can tell its runs to checkpoint.
 supervise() {
   "${launcher[@]}" "$@" &
-  while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do sleep 0.5; done
+  while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do
+    # do not wait for the end, because the job may be killed without warning
+    if [ -e "$HARNESS_PROGRESS_FILE" ] && [ -e "$wasted_file" ]; then rm -f "$wasted_file"; fi
+    sleep 0.5
+  done
   kill -TERM $! 2>/dev/null
   while is_alive $! && is_alive "$head_step"; do sleep 0.5; done
   { # without Ray, nothing can be saved; hide bash's report of the kill, which looks like an error
