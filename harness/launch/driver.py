@@ -6,14 +6,14 @@ import json
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
 from harness.core.errors import ConfigError
 from harness.core.files import make_folder, shared_path_exists
-from harness.core.lease import Heartbeat, write_lease
+from harness.core.lease import Heartbeat, LeaseOwner, write_lease
 from harness.execution.context import RunContext
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
@@ -67,6 +67,12 @@ class TrialSetup:
         """Return the node of each rank of a multi-worker trial; none if its workers have not started."""
         file = self.placement_file(trial_id)
         return list(json.loads(file.read_bytes())["nodes"]) if file.exists() else []
+
+
+def register_process(setup: TrialSetup, name: str, rank: int | None) -> None:
+    """Let the watchdog find this process; `rank` is None for a trial's process that only waits for its workers."""
+    with suppress(OSError):  # if the folder is not mounted, the check of the node says so
+        setup.process_file(name, rank).write_text(json.dumps(asdict(LeaseOwner.this_process())))
 
 
 def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:

@@ -25,10 +25,9 @@ from harness.core.errors import (
 )
 from harness.core.files import write_json
 from harness.launch.cluster import NodeError, avoid_nodes, find_own_node
-from harness.launch.driver import TrialSetup
+from harness.launch.driver import TrialSetup, register_process
 from harness.launch.native_output import redirect_output
 from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
-from harness.launch.watchdog import register_process
 from harness.planning.gpus import Resources
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune

@@ -55,6 +55,7 @@ from harness.launch.driver import (
     check_imported_encoders,
     driver_folder,
     make_run_context,
+    register_process,
     write_specs,
 )
 from harness.launch.early_stopping import ASHA_TENTHS, TrialRanking
@@ -72,7 +73,7 @@ from harness.launch.queue import RunQueue
 from harness.launch.slurm import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
 from harness.launch.smoke_test import FullRuns, adapt_context, describe_duration
 from harness.launch.tune_results import list_callbacks, make_config, name_experiment, replay_run
-from harness.launch.watchdog import Watchdog, register_process
+from harness.launch.watchdog import Watchdog
 from harness.planning.gpus import (
     ClusterGpus,
     Resources,

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
@@ -37,12 +37,6 @@ MIN_STALL_TIMEOUT_S = 3600.0
 SLOWEST_FIT = 10  # a run without steps may be silent for this multiple of its predicted time, as in a logistic fit
 SIGNAL_WAIT_S = 60.0  # for a node to deliver a signal
 STACK_WRITING_S = 5.0
-
-
-def register_process(setup: TrialSetup, name: str, rank: int | None) -> None:
-    """Let the watchdog find this process; `rank` is None for a trial's process that only waits for its workers."""
-    with suppress(OSError):  # if the folder is not mounted, the check of the node says so
-        setup.process_file(name, rank).write_text(json.dumps(asdict(LeaseOwner.this_process())))
 
 
 class _Silence:

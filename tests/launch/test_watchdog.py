@@ -29,8 +29,9 @@ from tests.support.processes import Child
 pytest.importorskip("ray.tune")
 from harness.launch import watchdog
 from harness.launch.cluster import connect_to_ray
+from harness.launch.driver import register_process
 from harness.launch.native_output import STACK_SIGNAL
-from harness.launch.watchdog import POLL_INTERVAL_S, Watchdog, register_process, signal_processes
+from harness.launch.watchdog import POLL_INTERVAL_S, Watchdog, signal_processes
 
 MINUTE = 1 / 60  # all times are in hours
 
