@@ -43,7 +43,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.planning.cost import host_update_s, read_network_costs
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import PretrainSpec

@@ -27,7 +27,7 @@ __all__ = [
 
 if TYPE_CHECKING:
     from harness.api import curves, evaluate, experiment, load_encoder, load_method, results, search, sweep
-    from harness.config.experiment import Experiment
+    from harness.config.experiment.definition import Experiment
     from harness.core.errors import ConfigError
     from harness.study.study import RunsFailedError, Study
 else:

@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import pandas as pd
 
-from harness.config.experiment import Experiment
-from harness.config.names import DEFAULT_PROFILE, is_file_name
-from harness.config.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
-from harness.config.setting_names import name_evaluation_settings
+from harness.config.experiment.definition import Experiment
+from harness.config.experiment.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
+from harness.config.find_files import DEFAULT_PROFILE, is_file_name
+from harness.config.settings.names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
 from harness.core.text import print_line
-from harness.study.inputs import Importer, warn_of_changed_experiment
-from harness.study.profiles import find_profile
-from harness.study.references import (
+from harness.study.encoders.references import (
     address_with_seed,
     load_named_encoder,
     load_named_method,
 )
-from harness.study.selection import Target, parse_input, read_targets
+from harness.study.inputs import Importer, warn_of_changed_experiment
+from harness.study.profiles import find_profile
 from harness.study.study import RunsFailedError, Study
+from harness.study.targets import Target, parse_input, read_targets
 
 __all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides the functions of this module
 

@@ -19,8 +19,8 @@ import torch
 from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core import files
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -34,11 +34,12 @@ from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
-from harness.study import running, sync
+from harness.study import mlflow_sync as sync
+from harness.study import running
 from harness.tracking.attempts import Attempt, begin_attempt
+from harness.tracking.mlflow.sqlite_file import find_sqlite_file
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
-from harness.tracking.sqlite_file import find_sqlite_file
 from tests.support import copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.mock_cuda import find_missing_requirement, install_mock_cuda

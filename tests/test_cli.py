@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from harness.cli import COMMAND_GROUPS, COMMANDS, main, parse_arguments
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.specs.datasets import list_public_datasets
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record, RunsFolder

@@ -179,7 +179,7 @@ for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
   exec_on "$node" bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
   [ "$node" != "$SLURMD_NODENAME" ] || head_step=$!
 done
-supervise python3 -m harness.launch.slurm "$SLURM_NNODES" && supervise "$@"
+supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
 if [ -e "$HARNESS_PROGRESS_FILE" ] || [ "$code" = 0 ]; then rm -f "$wasted_file"; fi

@@ -10,16 +10,16 @@ from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
-from harness.config.experiment import name_owner, saved_names
+from harness.config.experiment.definition import name_owner, saved_names
 from harness.config.saving import forget_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.core.text import escape_controls, join_words, pluralize, print_line, print_notice
 from harness.planning.site import Site, read_site
+from harness.study.encoders.references import resolve_cell, resolve_run_key
+from harness.study.mlflow_sync import update_mlflow
 from harness.study.profiles import find_profile, find_saved_name
-from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.removal import Usage
-from harness.study.sync import update_mlflow
 from harness.tracking.cleanup import (
     WRITE_REMEDY,
     Garbage,

@@ -8,11 +8,11 @@ from argparse import ArgumentParser
 from operator import attrgetter
 
 from harness.commands.arguments import add_profile
-from harness.config.expand import expand_experiment
-from harness.config.experiment import DEFAULT_EVALUATION, Experiment
-from harness.config.method_names import resolve_short_names
-from harness.config.names import DEFAULT_PROFILE, PAPER_PROFILE
-from harness.config.setting_names import EVALUATION_PREFIX, find_settings
+from harness.config.expansion.expand import expand_experiment
+from harness.config.experiment.definition import DEFAULT_EVALUATION, Experiment
+from harness.config.find_files import DEFAULT_PROFILE, PAPER_PROFILE
+from harness.config.find_methods import resolve_short_names
+from harness.config.settings.names import EVALUATION_PREFIX, find_settings
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message

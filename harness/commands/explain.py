@@ -8,11 +8,11 @@ from typing import Any
 
 from harness.commands.arguments import add_json, add_profile
 from harness.commands.output import print_json, print_lines, print_table, text_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.summary import summarize_experiments
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.paths import display_path
 from harness.core.text import escape_controls, print_notice
 from harness.planning.site import Site, read_site
+from harness.planning.summary import summarize_experiments
 from harness.reporting.explain import (
     explain_cell,
     format_details,
@@ -21,8 +21,8 @@ from harness.reporting.explain import (
     list_remarks,
     summarize_run,
 )
+from harness.study.encoders.references import resolve_cell, resolve_run_key
 from harness.study.profiles import find_profile
-from harness.study.references import resolve_cell, resolve_run_key
 from harness.tracking.accepted_code import add_acceptances
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.results import read_results

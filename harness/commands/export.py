@@ -6,15 +6,13 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.arguments import add_profile
-from harness.config.encoders import find_image_size
+from harness.config.experiment.encoders import find_image_size
 from harness.core.errors import ConfigError
 from harness.core.text import pluralize, print_line
 from harness.planning.site import read_site
 from harness.specs.base import Spec
 from harness.specs.encoders import ImportedEncoderSpec
-from harness.study.inputs import warn_of_changed_experiment
-from harness.study.profiles import find_profile
-from harness.study.references import (
+from harness.study.encoders.references import (
     ENCODER_HELP,
     address_with_seed,
     find_named_run,
@@ -23,6 +21,8 @@ from harness.study.references import (
     resolve_encoder,
     warn_if_outdated,
 )
+from harness.study.inputs import warn_of_changed_experiment
+from harness.study.profiles import find_profile
 from harness.study.sharing import export_results
 from harness.tracking.records import read_spec
 
@@ -66,7 +66,7 @@ def export(address: str, profile: str | None, form: str, out: Path | None, seed:
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
     """Write the encoder of a run to a file for use in other projects."""
-    from harness.execution import exporting  # noqa: PLC0415  # imports torch
+    from harness.study.encoders import exporting  # noqa: PLC0415  # imports torch
 
     site = read_site()
     reference = address_with_seed(address, seed, profile)

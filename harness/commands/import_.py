@@ -6,12 +6,12 @@ from argparse import ArgumentParser
 from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
-from harness.config.encoders import check_name
+from harness.config.experiment.encoders import check_name
 from harness.core.text import print_line
 from harness.models.interop.import_options import ImportOptions
+from harness.study.encoders.references import ENCODER_HELP, import_reference
 from harness.study.inputs import warn_of_changed_experiment
 from harness.study.profiles import find_profile
-from harness.study.references import ENCODER_HELP, import_reference
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -9,7 +9,7 @@ import textwrap
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.config.experiment import (
+from harness.config.experiment.definition import (
     DEFAULT_RECIPE,
     find_experiment,
     find_recipe,
@@ -18,9 +18,9 @@ from harness.config.experiment import (
     saved_names,
     table_ids,
 )
-from harness.config.method_names import list_methods
-from harness.config.names import experiment_file_names, folder_for_kind, profile_names, short_name
-from harness.config.profile import read_profile
+from harness.config.find_files import experiment_file_names, folder_for_kind, profile_names, short_name
+from harness.config.find_methods import list_methods
+from harness.config.settings.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.text import pluralize, print_line

@@ -19,9 +19,9 @@ from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
 from harness.core.text import mask_address, mask_secrets, pluralize, print_line
 from harness.planning.site import Site, read_site
-from harness.study.sync import open_mlflow, sync_home
+from harness.study.mlflow_sync import open_mlflow, sync_home
+from harness.tracking.mlflow.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri
 from harness.tracking.results import TrackingError
-from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
 USER_NAME = "harness"

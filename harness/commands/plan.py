@@ -10,7 +10,7 @@ from typing import Any
 from harness.commands.arguments import add_json, positive_int
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json, print_lines, print_table, text_table
-from harness.config.experiment import FINAL_SUFFIX, Experiment, format_yaml
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
 from harness.planning.estimate import Estimate, count_finished, expected_speeds, format_hours

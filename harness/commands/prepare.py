@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 from harness.commands.arguments import positive_int
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.config.experiment import saved_names
-from harness.config.names import PAPER_PROFILE, is_file_name
+from harness.config.experiment.definition import saved_names
+from harness.config.find_files import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import print_line
 from harness.planning.site import check_data_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
 from harness.study.inputs import Importer
-from harness.study.selection import select_experiments
+from harness.study.targets import select_experiments
 
 if TYPE_CHECKING:
     from harness.data.preparation.prepare_command import PrepareOptions

@@ -16,14 +16,14 @@ from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
 from harness.commands.plan import print_plan
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.config.setting_names import name_evaluation_settings
+from harness.config.settings.names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice, unique_notices
-from harness.launch.peers import LeftToPeersError
-from harness.launch.slurm import Job
+from harness.launch.slurm.job_array import LeftToPeersError
+from harness.launch.slurm.submit import Job
 from harness.planning.estimate import Estimate
-from harness.study.job import JOBS_FOLDER, open_job, record_submission, write_job
 from harness.study.running import announce_changed_runs, retire_changed_runs
+from harness.study.slurm_job import JOBS_FOLDER, open_job, record_submission, write_job
 from harness.study.study import RunsFailedError, Study
 from harness.tracking.cleanup import restore_runs
 

@@ -10,7 +10,7 @@ from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import pluralize, print_line
-from harness.launch.slurm import Job
+from harness.launch.slurm.submit import Job
 from harness.planning.plan import Plan, PlannedRun, run_title
 from harness.tracking.records import Record
 

@@ -16,8 +16,8 @@ from harness.execution.progress_file import read_progress
 from harness.launch.progress import RunSnapshot, count_runs
 from harness.planning.plan import run_title
 from harness.planning.site import Site, read_site
-from harness.study.job import JOBS_FOLDER, list_queued_jobs
 from harness.study.overview import describe_experiments
+from harness.study.slurm_job import JOBS_FOLDER, list_queued_jobs
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.history import HistoryEntry, is_running, read_history
 from harness.tracking.run_index import name_indexed_runs

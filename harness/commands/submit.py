@@ -14,7 +14,7 @@ from harness.commands.arguments import positive_int
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import CPU_BUILD_REMEDY, ConfigError
 from harness.core.text import print_line, print_notice
-from harness.launch.slurm import prepare_job, require_login_node
+from harness.launch.slurm.submit import prepare_job, require_login_node
 from harness.planning.site import read_site
 
 JOB_OPTIONS = {

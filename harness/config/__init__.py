@@ -1,10 +1,8 @@
-"""Derive the settings of each run from YAML files, the profile and command-line overrides.
+"""Derive the settings of each run from YAML files, the profile and command-line overrides, in three stages.
 
-    options.py, experiment.py   the command line or a file becomes an `Experiment`, with full setting names
-    cells.py, custom_rows.py    the experiment becomes cells
-    stack.py                    a cell becomes layers: built-in files, method, user's files, cell, overrides
-    resolve.py, scaling.py      the layers and the profile become specs
-    no_effect.py                a value that affects no spec is refused
+    settings/     names of settings, recipes, views and profiles
+    experiment/   the command line or a file becomes an `Experiment`, and the experiment becomes cells
+    expansion/    each cell becomes layers, the layers and the profile become specs, and unused values are refused
 
-docs/design.md gives the rules for settings. This package does not depend on torch, Ray or MLflow.
+saving.py saves experiments. docs/design.md gives the rules. This package does not depend on torch, Ray or MLflow.
 """

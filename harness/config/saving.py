@@ -15,9 +15,8 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.display import DISPLAY_OPTIONS
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import (
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import (
     DATASETS_FILE,
     Experiment,
     Imports,
@@ -27,7 +26,9 @@ from harness.config.experiment import (
     read_experiment,
     read_saved,
 )
-from harness.config.names import (
+from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.config.experiment.saved_state import STATE_FILE, WORDING_KEYS, SavedState, Setup, hash_settings, read_state
+from harness.config.find_files import (
     EXPERIMENT_FILE,
     is_in_our_files,
     locate_files,
@@ -35,9 +36,8 @@ from harness.config.names import (
     profile_names,
     read_user_file,
 )
-from harness.config.profile import choose_precision
-from harness.config.saved_state import STATE_FILE, WORDING_KEYS, SavedState, Setup, hash_settings, read_state
-from harness.config.setting_files import map_encoders
+from harness.config.settings.profile import choose_precision
+from harness.config.settings.recipes import map_encoders
 from harness.config.site_settings import experiments_folder
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError

@@ -30,9 +30,9 @@ from harness.methods.base import Method
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
 from harness.specs.datasets import dataset_facts
+from harness.specs.method_analysis import MULTIPLIED_PARTS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.specs.unused_settings import MULTIPLIED_PARTS
 from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import draw_noise_views

@@ -9,7 +9,7 @@ from contextlib import suppress
 from harness.core.errors import describe_error
 from harness.core.files import is_storage_failure
 from harness.core.job_progress import record_job_progress
-from harness.launch.peers import Claims
+from harness.launch.slurm.job_array import Claims
 from harness.planning.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import end_dead_attempt, end_idle_run

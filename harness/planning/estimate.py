@@ -11,10 +11,15 @@ from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
 
-from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
-from harness.config.names import PAPER_PROFILE
-from harness.config.profile import PRECISION_VARIABLE, Profile
-from harness.config.scale_notices import list_scale_notices
+from harness.config.expansion.expanded_table import (
+    CellReplicate,
+    ExpandedTable,
+    describe_conversions,
+    describe_size_differences,
+)
+from harness.config.expansion.scale_notices import list_scale_notices
+from harness.config.find_files import PAPER_PROFILE
+from harness.config.settings.profile import PRECISION_VARIABLE, Profile
 from harness.core.custom_code import hash_code
 from harness.core.files import read_file
 from harness.core.paths import display_path

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
 from harness.core.files import shared_path_exists
 from harness.core.text import pluralize
 from harness.planning.cost import (

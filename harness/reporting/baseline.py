@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from harness.config.cells import DeclaredCell, is_before_training
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import find_recipe
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import DeclaredCell, is_before_training
+from harness.config.experiment.definition import find_recipe
 from harness.reporting.frame import DIFFERENCE_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
 from harness.specs.kinds import find_metric

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
-from harness.config.expand import expand_experiment
-from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
 from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
     NO_METRIC,

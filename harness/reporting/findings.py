@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import mean
 
-from harness.config.experiment import read_table
-from harness.config.profile import read_profile
+from harness.config.experiment.definition import read_table
+from harness.config.settings.profile import read_profile
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.files import write_atomically
 from harness.core.paths import definitions_root
-from harness.reporting.csv_files import join_rows
-from harness.reporting.latex import escape_latex
+from harness.reporting.formats.csv_files import join_rows
+from harness.reporting.formats.latex import escape_latex
+from harness.reporting.formats.markdown import escape_markdown, join_columns, pad_column
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.markdown import escape_markdown, join_columns, pad_column
 from harness.reporting.statistics import INTERVAL_NAME, CellNumber, Difference, Verdict, qualify_verdict
 from harness.reporting.table import Table
 

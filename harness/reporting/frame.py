@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.config.labels import spell_value
-from harness.config.names import is_file_name, short_name
-from harness.config.setting_names import shorten_name
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.experiment.labels import spell_value
+from harness.config.find_files import is_file_name, short_name
+from harness.config.settings.names import shorten_name
 from harness.specs.datasets import dataset_facts
 from harness.specs.diagnosis import LAST_REPORTS
 from harness.specs.kinds import find_metric, get_metric

@@ -15,21 +15,12 @@ from typing import TYPE_CHECKING, Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
-from harness.config.cells import is_before_training
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import is_before_training
 from harness.core.files import write_atomically
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
-from harness.reporting.notes import describe_origin, note_sections
-from harness.reporting.page_runs import (
-    SHOWN_METRICS,
-    collect_curves,
-    collect_provenance,
-    summarize_custom_pretrainings,
-    summarize_learning,
-)
-from harness.reporting.statistics import CellNumber, NumberStatus
-from harness.reporting.table import Table
-from harness.reporting.text_table import (
+from harness.reporting.formats.notes import describe_origin, note_sections
+from harness.reporting.formats.text_table import (
     MISSING_TEXT,
     POWER_OF_TEN,
     Column,
@@ -40,6 +31,15 @@ from harness.reporting.text_table import (
     list_number_columns,
     split_at_point,
 )
+from harness.reporting.page_runs import (
+    SHOWN_METRICS,
+    collect_curves,
+    collect_provenance,
+    summarize_custom_pretrainings,
+    summarize_learning,
+)
+from harness.reporting.statistics import CellNumber, NumberStatus
+from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results

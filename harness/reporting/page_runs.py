@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from harness.config.expanded_table import ExpandedTable
-from harness.reporting.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.reporting.figures.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
+from harness.reporting.formats.text_table import format_signs
 from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.table import Table
-from harness.reporting.text_table import format_signs
 from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values

@@ -18,7 +18,7 @@ from harness.core.files import write_atomically
 from harness.core.paths import display_path
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.findings import Judgement, number_in_paper, render_findings_latex
-from harness.reporting.latex import BIBLIOGRAPHY_FILE, escape_latex, read_bibliography, render_latex
+from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE, escape_latex, read_bibliography, render_latex
 from harness.reporting.table import Table
 
 TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"

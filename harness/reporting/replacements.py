@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
-from harness.config.custom_rows import CustomCell
-from harness.config.expanded_table import CellReplicate, ReplacedSetting, describe_training
-from harness.config.labels import title_dataset
+from harness.config.expansion.expanded_table import CellReplicate, ReplacedSetting, describe_training
+from harness.config.experiment.custom_rows import CustomCell
+from harness.config.experiment.labels import title_dataset
 from harness.core.text import shorten_hashes
 
 

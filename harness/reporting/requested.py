@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.custom_rows import list_cells_of
-from harness.config.expand import declared_cell_ids, expand_experiment
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import read_table
-from harness.config.profile import read_profile
+from harness.config.expansion.expand import declared_cell_ids, expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.custom_rows import list_cells_of
+from harness.config.experiment.definition import read_table
+from harness.config.settings.profile import read_profile
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
 
-from harness.config.labels import lower_heading
+from harness.config.experiment.labels import lower_heading
 from harness.core.text import pluralize
 from harness.reporting.frame import MARK_COLUMNS, NOT_RECORDED, MarkCounts
 from harness.reporting.layouts.table_layout import PaperNumber

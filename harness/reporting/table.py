@@ -10,8 +10,7 @@ from functools import cached_property
 from operator import attrgetter
 from typing import Any
 
-from harness.config.cells import UNTRAINED_CELL, is_before_training
-from harness.config.expanded_table import (
+from harness.config.expansion.expanded_table import (
     CellReplicate,
     ExpandedTable,
     ReplacedSetting,
@@ -22,8 +21,9 @@ from harness.config.expanded_table import (
     describe_unapplied_settings,
     describe_untrained_network,
 )
-from harness.config.labels import METHOD_COLUMN, title_dataset
-from harness.config.scale_notices import describe_unequal_lengths
+from harness.config.expansion.scale_notices import describe_unequal_lengths
+from harness.config.experiment.cells import UNTRAINED_CELL, is_before_training
+from harness.config.experiment.labels import METHOD_COLUMN, title_dataset
 from harness.core.text import escape_controls, join_words, shorten_hashes
 from harness.reporting.baseline import compare_with_baseline
 from harness.reporting.frame import tabulate_results

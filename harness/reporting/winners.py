@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.cells import BEST_CELL, is_before_training
-from harness.config.expanded_table import ExpandedTable
-from harness.config.labels import lower_heading, title_row, title_settings
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import BEST_CELL, is_before_training
+from harness.config.experiment.labels import lower_heading, title_row, title_settings
 from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
 from harness.tracking.results import Results

@@ -24,7 +24,7 @@ from harness.specs.code_file import (
     register_code,
 )
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
-from harness.specs.unused_settings import list_descriptive_settings, list_unused_settings
+from harness.specs.method_analysis import list_descriptive_settings, list_unused_settings
 
 # This number is part of the key of every run with a custom method. If the arguments that methods receive change, even
 # only in meaning, increase it here and in harness.specs.custom_method.MethodSource.

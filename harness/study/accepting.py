@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
 from harness.planning.plan import list_runs, name_runs

@@ -14,9 +14,16 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
-from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION, Experiment, locate_input, name_owner, read_saved
-from harness.config.names import (
+from harness.config.experiment.definition import (
+    ENCODER_KEYS,
+    NO_EVALUATION,
+    Experiment,
+    locate_input,
+    name_owner,
+    read_saved,
+)
+from harness.config.experiment.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
+from harness.config.find_files import (
     DATASET_PREFIX,
     IMPORT_PREFIX,
     check_encoder_word,
@@ -30,7 +37,7 @@ from harness.config.names import (
     short_name,
 )
 from harness.config.saving import warn_of_changed_files
-from harness.config.setting_files import list_encoders
+from harness.config.settings.recipes import list_encoders
 from harness.config.site_settings import data_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.custom_code import is_saved_copy
@@ -40,8 +47,7 @@ from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.specs.datasets import find_dataset, is_public
 from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.profiles import find_saved_name
-from harness.study.references import (
+from harness.study.encoders.references import (
     complete_address,
     has_form_of_hub_name,
     names_run,
@@ -50,7 +56,8 @@ from harness.study.references import (
     split_epoch,
     warn_if_source_changed,
 )
-from harness.study.source_runs import expand_snapshots, list_named_runs, refer_to_run
+from harness.study.encoders.source_runs import expand_snapshots, list_named_runs, refer_to_run
+from harness.study.profiles import find_saved_name
 
 if TYPE_CHECKING:
     from harness.data.storage.prepared_dataset import Dataset

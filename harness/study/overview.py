@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from harness.config.expand import expand_experiment
-from harness.config.experiment import FINAL_SUFFIX
+from harness.config.expansion.expand import expand_experiment
+from harness.config.experiment.definition import FINAL_SUFFIX
 from harness.core.errors import ConfigError
 from harness.planning.plan import ENDED_STATUSES, NeededRun, list_runs
 from harness.planning.site import Site
-from harness.study.job import list_queued_jobs
 from harness.study.search import recall_experiment
+from harness.study.slurm_job import list_queued_jobs
 from harness.tracking.history import HistoryEntry, is_running
 from harness.tracking.run_index import list_keys, list_seeds, read_index
 

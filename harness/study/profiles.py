@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from harness.config.default_names import complete_name
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import name_owner
-from harness.config.names import DEFAULT_PROFILE
-from harness.config.saved_state import list_profiles
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import name_owner
+from harness.config.experiment.naming import complete_name
+from harness.config.experiment.saved_state import list_profiles
+from harness.config.find_files import DEFAULT_PROFILE
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, print_notice
 from harness.planning.site import Site

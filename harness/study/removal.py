@@ -8,23 +8,23 @@ from contextlib import suppress
 from functools import cache, cached_property, partial
 from pathlib import Path
 
-from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import FINAL_SUFFIX, name_owner, saved_names
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import FINAL_SUFFIX, name_owner, saved_names
 from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.text import join_words
 from harness.planning.site import Site
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.latex import BIBLIOGRAPHY_FILE
+from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE
 from harness.specs.base import RunSpec, Spec
 from harness.specs.encoders import find_reference
 from harness.specs.run_key import KEY_LENGTH
-from harness.study.job import list_queued_jobs, open_job
 from harness.study.report import UNSAVED_FOLDER, name_table_files, report_folder
 from harness.study.search import recall_experiment
-from harness.study.selection import select_request
+from harness.study.slurm_job import list_queued_jobs, open_job
+from harness.study.targets import select_request
 from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
 from harness.tracking.history import history_file
 from harness.tracking.records import Record, RunsFolder, read_spec

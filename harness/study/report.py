@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import FINAL_SUFFIX, name_owner
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
@@ -17,18 +17,18 @@ from harness.core.paths import output_folder, output_root
 from harness.planning.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
+from harness.reporting.formats.markdown import render_markdown
+from harness.reporting.formats.notes import compare_collapses, describe_origin, list_warnings
+from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, RENDERERS, write_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
-from harness.reporting.markdown import render_markdown
-from harness.reporting.notes import compare_collapses, describe_origin, list_warnings
 from harness.reporting.page import Page, write_page
 from harness.reporting.requested import list_requested_cells
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table, select_cells
-from harness.reporting.table_files import FORMATS, NOTES_SUFFIX, RENDERERS, write_table
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
-from harness.study.selection import Selection
+from harness.study.targets import Selection
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 

@@ -38,18 +38,18 @@ from harness.planning.plan import (
     total_device_hours,
 )
 from harness.planning.site import Site, check_ray_writable
+from harness.reporting.formats.markdown import render_markdown
+from harness.reporting.formats.table_files import write_table
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.markdown import render_markdown
-from harness.reporting.table_files import write_table
 from harness.specs.code_file import CODE_PATHS, CODE_SOURCES
 from harness.specs.method_file import check_required_packages
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets
+from harness.study.encoders.source_runs import refuse_unusable_sources
+from harness.study.mlflow_sync import BackgroundSync
 from harness.study.report import build_tables, find_folders, narrow_to_selected_cells
-from harness.study.selection import Selection
-from harness.study.source_runs import refuse_unusable_sources
-from harness.study.sync import BackgroundSync
+from harness.study.targets import Selection
 from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.inputs import needs_rescoring
@@ -135,7 +135,7 @@ def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None
 def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:
     check_ray_writable(site)
     say(f"starting the workers, which can take a minute; results in {display_path(site.home)}")
-    from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
+    from harness.launch.ray_tune.sweep import execute_plan  # noqa: PLC0415  # imports Ray
 
     begun: set[str] = set()
     with BackgroundSync(site, plan, begun):

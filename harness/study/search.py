@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import FINAL_SUFFIX, Experiment, find_experiment, name_owner
-from harness.config.labels import lower_heading, title_row, title_settings
-from harness.config.names import short_name
-from harness.config.search import SearchConfig, SearchRange, parse_search_space
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, find_experiment, name_owner
+from harness.config.experiment.labels import lower_heading, title_row, title_settings
+from harness.config.find_files import short_name
+from harness.config.settings.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, pluralize
 from harness.planning.plan import ENDED_STATUSES

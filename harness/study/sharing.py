@@ -18,8 +18,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.encoders import ENCODER, read_description
-from harness.config.experiment import (
+from harness.config.experiment.definition import (
     ENCODER_KEYS,
     Experiment,
     check_experiment,
@@ -30,7 +29,9 @@ from harness.config.experiment import (
     read_saved_datasets,
     saved_names,
 )
-from harness.config.names import (
+from harness.config.experiment.encoders import ENCODER, read_description
+from harness.config.experiment.saved_state import Setup
+from harness.config.find_files import (
     EXPERIMENT_FILE,
     FILE_KEYS,
     IMPORT_PREFIX,
@@ -38,10 +39,9 @@ from harness.config.names import (
     map_values,
     read_experiment_file,
 )
-from harness.config.saved_state import Setup
 from harness.config.saving import FileCopies
-from harness.config.setting_files import list_encoders
-from harness.config.setting_names import ENCODER_SYNONYMS
+from harness.config.settings.names import ENCODER_SYNONYMS
+from harness.config.settings.recipes import list_encoders
 from harness.config.site_settings import experiments_folder, home_folder
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
@@ -63,14 +63,14 @@ from harness.specs.transform_file import TRANSFORM_DESCRIPTION_SUFFIX, read_tran
 from harness.study.inputs import read_recipe_documents
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import find_usual_splits
+from harness.tracking.mlflow.sqlite_file import SQLITE_PREFIX
 from harness.tracking.records import RecordError
 from harness.tracking.results import Results, read_results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.run_index import Index, read_all_indexes
-from harness.tracking.sqlite_file import SQLITE_PREFIX
 
 if TYPE_CHECKING:
-    from harness.tracking.mlflow import StoredExperiment
+    from harness.tracking.mlflow.client import StoredExperiment
 
 _OWNER = re.compile(r"#([^#/:]+)$")  # at the end of MLflow's address
 _COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|transform|ya?ml)")
@@ -265,7 +265,7 @@ class Source:
         self.datasets: dict[str, DatasetFacts] = {}
         self.unpacked: set[str] = set()
         if "://" in address:
-            from harness.tracking.mlflow import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
+            from harness.tracking.mlflow.client import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
 
             match = _OWNER.search(address)
             owner = match[1] if match and not address.startswith(SQLITE_PREFIX) else ""

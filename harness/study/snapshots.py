@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.text import pluralize, print_notice
 from harness.planning.plan import NeededRun, run_title
 from harness.tracking.records import RunsFolder

@@ -1,6 +1,6 @@
 """Run a method class before training to check that it uses the settings that it is given.
 
-This covers the cases that the static analysis in specs/unused_settings.py cannot decide. Planning never runs a
+This covers the cases that the static analysis in specs/method_analysis.py cannot decide. Planning never runs a
 method's code, so only commands that start or check runs do this.
 """
 
@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.core.text import print_notice
 from harness.specs.code_file import CODE_PATHS
 from harness.specs.meanings import list_defaults
+from harness.specs.method_analysis import CLASS_SETTINGS, explain_unused_setting
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.unused_settings import CLASS_SETTINGS, explain_unused_setting
 from harness.tracking.records import RunsFolder
 
 _OF_ALL_NETWORKS = {"model.norm", "model.init"}  # with an encoder from timm or a file, only the heads can apply them

@@ -36,7 +36,7 @@ from harness.tracking.records import (
 
 FINISHED_FILE = "before_retirement.json"  # in the attempt's folder; the record from before it was retired
 WRITE_REMEDY = "run this command from an account and a machine with write access"
-# as launch/tune_results.py names them; the same folder may also hold the user's own Tune experiments
+# as launch/ray_tune/results.py names them; the same folder may also hold the user's own Tune experiments
 _OUR_TUNE_EXPERIMENT = re.compile(r".+_\d{4}-\d\d-\d\d_\d\d-\d\d-\d\d_[0-9a-f]{6}")
 
 

@@ -11,8 +11,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.config.expanded_table import ExpandedTable
-from harness.config.profile import choose_precision
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.settings.profile import choose_precision
 from harness.core.errors import UserError
 from harness.core.files import list_folder, read_file, write_json
 from harness.core.from_dict import from_dict

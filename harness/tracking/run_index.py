@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.files import is_storage_failure, list_folder, read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.text import print_notice

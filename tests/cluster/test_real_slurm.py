@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import declared_cell_ids
+from harness.config.expansion.expand import declared_cell_ids
 from harness.core.driver_shutdown import GRACE_SECONDS
 from harness.reporting.layouts.table_layout import read_table_layout
 from tests.support import CHECKOUT

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.launch.driver import driver_folder
 from harness.planning.site import read_site
 from harness.tracking.records import Record, RunsFolder

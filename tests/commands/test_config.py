@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from harness.cli import main
-from harness.config.names import experiment_file_names
+from harness.config.find_files import experiment_file_names
 from harness.specs.run_key import flatten_settings
 from tests.support.messages import mentions
 

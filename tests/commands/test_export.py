@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.config.saving import save_experiment
 from harness.study.study import Study
 from harness.tracking.records import RunsFolder

@@ -15,9 +15,9 @@ import pytest
 
 import harness
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
+from harness.reporting.formats.notes import MEANINGS
 from harness.reporting.frame import MARK_COLUMNS
-from harness.reporting.notes import MEANINGS
 from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.messages import mentions
 from tests.support.yaml_files import edit_yaml

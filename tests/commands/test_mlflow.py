@@ -16,7 +16,7 @@ import requests
 
 from harness.cli import main
 from harness.commands.mlflow import USER_NAME
-from harness.tracking.mlflow import FILES_ROW
+from harness.tracking.mlflow.client import FILES_ROW
 from tests.support.messages import mentions
 from tests.support.programs.ports import free_port
 from tests.support.written_runs import write_sweep
@@ -51,7 +51,7 @@ def test_the_address_of_a_server_is_printed_without_its_password(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_URI", "https://ann:secret@mlflow.example/")
-    monkeypatch.setattr("harness.tracking.mlflow.Mlflow.list_pages", lambda _: {"rates (laptop, ann)": "#/page"})
+    monkeypatch.setattr("harness.tracking.mlflow.client.Mlflow.list_pages", lambda _: {"rates (laptop, ann)": "#/page"})
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a program was started"))
     assert main(["mlflow", "ui"]) == 0
     assert "rates (laptop, ann)  https://***@mlflow.example/#/page\n" in capsys.readouterr().out

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.planning.cost import MachineSpeeds
 from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
@@ -147,7 +147,7 @@ def test_plan_and_sweep_refuse_alike(
 ) -> None:
     """Check that plan and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
-    from harness.launch import tune as sweep  # noqa: PLC0415  # imports Ray
+    from harness.launch.ray_tune import sweep  # noqa: PLC0415  # imports Ray
 
     monkeypatch.setattr(sweep, "connect_to_ray", nullcontext)
     monkeypatch.setattr(sweep, "inspect_nodes", lambda *_: (dict(enumerate(nodes)), {}))

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import UserError
 from harness.core.version import VERSION
+from harness.reporting.formats.notes import EXTEND_RANGE, MEANINGS, describe_origin, list_warnings
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.notes import EXTEND_RANGE, MEANINGS, describe_origin, list_warnings
 from harness.reporting.paper import DEBIAN_PACKAGE, compile_pdf
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import DataError
 from harness.core.files import write_json
 from harness.execution.progress_file import RunProgress

@@ -13,10 +13,10 @@ import pytest
 import torch
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
+from harness.config.expansion.expand import expand_table
+from harness.launch.slurm.submit import choose_options, count_gpus, find_gpu_type
 from harness.planning.site import read_site
-from harness.study.job import open_job
+from harness.study.slurm_job import open_job
 from harness.study.study import Study
 from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions

@@ -20,7 +20,7 @@ import pytest
 from PIL import Image
 
 from harness.cli import COMMANDS, main
-from harness.config.profile import PRECISION_VARIABLE
+from harness.config.settings.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
 from harness.launch.doctor.findings import Finding
 from harness.launch.driver import Outcome
@@ -79,7 +79,7 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=FREE_BYTES))
     monkeypatch.setattr(sys, "stdin", io.StringIO())
-    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=invent_results))
+    monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=invent_results))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_findings)
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
 

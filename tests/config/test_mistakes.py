@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness import Study
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except

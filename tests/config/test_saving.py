@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.experiment import saved_names
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import saved_names
 from harness.study.study import Study
 from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder

@@ -12,15 +12,15 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from harness.cli import main
-from harness.config.expanded_table import CellReplicate
+from harness.config.expansion.expanded_table import CellReplicate
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.study.job import open_job, write_job
 from harness.study.sharing import pack_definitions
+from harness.study.slurm_job import open_job, write_job
 from harness.study.study import Study
 from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file

@@ -11,7 +11,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.from_dict import StructureError, format_yaml_number, from_dict, unknown_name_message
 from harness.specs.base import Spec
 from harness.specs.kinds import parse_spec

@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 from torch import nn
 
-from harness.config.expand import expand_table
-from harness.config.names import experiment_file_names, profile_names
+from harness.config.expansion.expand import expand_table
+from harness.config.find_files import experiment_file_names, profile_names
 from harness.config.yaml_document import read_yaml
 from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet

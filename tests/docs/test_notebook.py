@@ -16,7 +16,7 @@ import pandas as pd
 import pytest
 
 from harness.cli import parse_arguments
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.paths import record_trust
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.messages import mentions, raises_naming

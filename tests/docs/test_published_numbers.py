@@ -12,9 +12,9 @@ import pytest
 import harness
 from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.markdown import escape_markdown
-from harness.reporting.notes import describe_origin
-from harness.study.selection import select_findings
+from harness.reporting.formats.markdown import escape_markdown
+from harness.reporting.formats.notes import describe_origin
+from harness.study.targets import select_findings
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 from tests.support.messages import mentions

@@ -17,8 +17,8 @@ from ray.cluster_utils import Cluster
 
 from harness.cli import main
 from harness.data.preparation.prepare import prepare_dataset
-from harness.launch.cluster import connect_to_ray
 from harness.launch.doctor import workers
+from harness.launch.ray_cluster import connect_to_ray
 from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 

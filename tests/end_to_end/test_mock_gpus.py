@@ -169,11 +169,13 @@ def test_a_hang_in_the_setup_of_nccl_is_retried_and_leaves_the_stack_of_each_ran
     checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
     hung = tmp_path / "hung"
     hung.mkdir()
-    checkout.change("launch/watchdog.py", "POLL_INTERVAL_S = 60.0", "POLL_INTERVAL_S = 1.0")
+    checkout.change("launch/ray_tune/watchdog.py", "POLL_INTERVAL_S = 60.0", "POLL_INTERVAL_S = 1.0")
     limit = f"(0 if len(list(Path('{hung}').glob('*'))) == 2 else 1e9)"
-    checkout.change("launch/watchdog.py", ">= START_TIMEOUT_S", f">= {limit}")
+    checkout.change("launch/ray_tune/watchdog.py", ">= START_TIMEOUT_S", f">= {limit}")
     checkout.plant(
-        "launch/tune.py", '            trial.error = f"the run hung', f"            Path('{hung}').rename('{hung}.')\n"
+        "launch/ray_tune/sweep.py",
+        '            trial.error = f"the run hung',
+        f"            Path('{hung}').rename('{hung}.')\n",
     )
     variables = describe_gpus(mock_cuda) | {"HARNESS_DEVICES": "2", "MOCK_NCCL_SETUP_HANG": str(hung)}
     printed = succeed(checkout, "run", *TABLE, **variables)

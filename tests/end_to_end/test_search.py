@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child

@@ -30,7 +30,7 @@ def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
-    checkout.change("launch/smoke_test.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
+    checkout.change("launch/short_runs.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
         "        outputs = self.train_on(",

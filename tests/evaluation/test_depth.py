@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torch.optim.lr_scheduler import CosineAnnealingLR
 
-from harness.config.expand import expand_table
-from harness.config.names import profile_names
+from harness.config.expansion.expand import expand_table
+from harness.config.find_files import profile_names
 from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader
 from harness.data.preparation.prepare import prepare_dataset

@@ -13,7 +13,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.loading.loader import decode_image
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton

@@ -17,7 +17,7 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score, balanced_accuracy_score, precision_recall_curve
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params

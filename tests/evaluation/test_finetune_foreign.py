@@ -14,7 +14,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.finetune.compute import Finetuning

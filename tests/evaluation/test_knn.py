@@ -11,10 +11,10 @@ import torch
 import torch.distributed as dist
 from sklearn.neighbors import KNeighborsClassifier
 
-from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
-from harness.config.names import profile_names
-from harness.config.profile import read_profile
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import table_ids
+from harness.config.find_files import profile_names
+from harness.config.settings.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import frozen_encoder
 from harness.evaluation.feature_cache import Extraction, FeatureCache

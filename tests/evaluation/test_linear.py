@@ -19,7 +19,7 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import top_k_accuracy_score
 from torch import Tensor, nn
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import draw_view_params

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.evaluation.finetune.spec import FinetuneSpec
 from harness.evaluation.seal import Seal, SealError
 from harness.evaluation.segmentation.spec import SegmentationSpec

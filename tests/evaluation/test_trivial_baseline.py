@@ -11,7 +11,7 @@ import torch
 from sklearn.dummy import DummyClassifier
 from sklearn.metrics import balanced_accuracy_score, jaccard_score
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.loading.dense import DenseLoader
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton

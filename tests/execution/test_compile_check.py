@@ -14,7 +14,7 @@ import torch
 from torch import Tensor, nn
 from torch.fx import GraphModule
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core import devices
 from harness.core.errors import ConfigError
 from harness.core.files import write_json

@@ -11,10 +11,9 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
-from harness.execution.exporting import export_encoder
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.specs.base import Spec
@@ -22,6 +21,7 @@ from harness.specs.choice import ChoiceSpec
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.study.encoders.exporting import export_encoder
 from harness.tracking.records import RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.gpu import check_against_cpu

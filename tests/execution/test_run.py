@@ -16,7 +16,7 @@ import torch
 from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError, DataError
 from harness.data.augmentation import augment

@@ -14,7 +14,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import run_dataset
 from harness.execution.context import RunContext

@@ -12,8 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.smoke_test import shorten_for_smoke_test
+from harness.config.expansion.expand import expand_table
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import run_observer
 from harness.execution.active_run import ActiveRun, start_run
@@ -23,6 +22,7 @@ from harness.execution.run_observer import CheckpointLostError, SmokeTestObserve
 from harness.specs import base
 from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.pretraining import PretrainSpec
+from harness.study.smoke_test.shorten import shorten_for_smoke_test
 from harness.tracking.records import RunsFolder, write_spec
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.loop import Stopped, TrainingProgress

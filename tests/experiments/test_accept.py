@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness import Study
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.specs.optimizers import peak_learning_rate
 from harness.specs.style import ViewStyle
 from harness.tracking.records import Record, RunsFolder

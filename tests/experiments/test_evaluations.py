@@ -11,9 +11,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.names import profile_names
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.find_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth.spec import DepthSpec
 from harness.evaluation.detection.spec import DetectionSpec

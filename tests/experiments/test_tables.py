@@ -10,10 +10,10 @@ from itertools import pairwise
 
 import pytest
 
-from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.config.experiment import table_ids
-from harness.config.names import profile_names
+from harness.config.expansion.expand import declared_cell_ids, expand_table
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.experiment.definition import table_ids
+from harness.config.find_files import profile_names
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic.spec import LogisticSpec
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group, read_table_layout

@@ -15,7 +15,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.driver_shutdown import StoppedBySignal
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext

@@ -18,7 +18,7 @@ pytest.importorskip("ray")
 
 from ray.exceptions import RayTaskError
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes
 from harness.data.augmentation.random_params import crop_flip_view

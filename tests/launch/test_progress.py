@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.execution.progress_file import PhaseProgress, RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.launch import progress

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.job_progress import PROGRESS_VARIABLE
 from harness.launch import queue as queue_module
 from harness.launch.progress import Progress

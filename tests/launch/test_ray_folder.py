@@ -13,7 +13,7 @@ import pytest
 from ray.exceptions import RaySystemError
 
 from harness.core.errors import ConfigError
-from harness.launch import cluster
+from harness.launch import ray_cluster as cluster
 from tests.support.messages import raises_naming
 
 LONGEST_SOCKET = "ray/session_2027-01-01_00-00-00_000000_4194304/sockets/plasma_store"

@@ -20,7 +20,7 @@ import torch
 from torch import Tensor, nn
 from torchvision.models.resnet import BasicBlock
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.models import resnet
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import CPU, Ranks

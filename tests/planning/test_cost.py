@@ -13,9 +13,9 @@ import torch
 from torch.utils.flop_counter import FlopCounterMode
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.names import profile_names
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.find_files import profile_names
 from harness.evaluation.depth.spec import DepthSpec
 from harness.evaluation.detection.faster_rcnn import FasterRCNN
 from harness.evaluation.detection.spec import TEST_REGIONS, DetectionSpec

@@ -9,7 +9,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.config.site_settings import home_folder
 from harness.core.errors import ConfigError
 from harness.models.encoder import Encoder

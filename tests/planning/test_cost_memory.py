@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic import solver as logistic_solver
 from harness.evaluation.logistic.solver import fit_regularisation_path

@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand_experiment, expand_table
-from harness.config.experiment import Experiment
-from harness.config.smoke_test import map_short_to_full_keys, shorten_for_smoke_test
+from harness.config.expansion.expand import expand_experiment, expand_table
+from harness.config.experiment.definition import Experiment
 from harness.core.errors import ConfigError
-from harness.launch.smoke_test import FullRuns
+from harness.launch.short_runs import FullRuns
 from harness.planning.gpus import (
     ClusterGpus,
     Resources,
@@ -27,6 +26,7 @@ from harness.planning.gpus import (
 from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
 from harness.planning.plan import Plan, PlannedRun, make_plan
 from harness.planning.site import Site, read_site
+from harness.study.smoke_test.shorten import map_short_to_full_keys, shorten_for_smoke_test
 from harness.tracking.records import CLASSIFIER_FILE, Record, RunsFolder
 from tests.support.messages import raises_naming
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.names import profile_names
-from harness.config.profile import Profile
+from harness.config.find_files import profile_names
+from harness.config.settings.profile import Profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.planning.machines import find_machine

@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.plan import describe_tables
-from harness.config.expand import expand_experiment, expand_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import read_table, table_ids
+from harness.config.expansion.expand import expand_experiment, expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import read_table, table_ids
 from harness.core.from_dict import from_dict
 from harness.planning.cost import SPEED_WITHOUT_FFCV, MachineSpeeds, estimate_cost, read_network_costs
 from harness.planning.machines import find_machine

@@ -16,8 +16,8 @@ import harness
 from harness.cli import main
 from harness.planning.cost import read_network_costs
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.study.job import open_job, write_job
-from harness.study.selection import select_request
+from harness.study.slurm_job import open_job, write_job
+from harness.study.targets import select_request
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run_here, watch_updates

@@ -14,7 +14,7 @@ from scipy import stats
 
 import harness
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT
 from tests.support.messages import mentions

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
 from harness.study.study import Study

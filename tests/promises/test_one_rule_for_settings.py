@@ -13,9 +13,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.expanded_table import ExpandedTable
-from harness.config.names import profile_names
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.find_files import profile_names
 from harness.core.errors import ConfigError
 from harness.specs.run_key import to_json_value
 from harness.study.study import Study

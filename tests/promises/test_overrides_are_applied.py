@@ -16,8 +16,8 @@ import pytest
 
 import harness
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.experiment import saved_names
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import saved_names
 from harness.planning.cost import read_network_costs
 from harness.reporting.winners import describe_edges
 from tests.support.messages import mentions

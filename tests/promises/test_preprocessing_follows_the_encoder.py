@@ -17,12 +17,11 @@ from torchvision.transforms.functional import normalize
 
 import harness
 from harness.cli import main
-from harness.config.encoders import read_description
+from harness.config.experiment.encoders import read_description
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams
 from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
-from harness.execution.exporting import export_encoder
 from harness.execution.run import execute_run
 from harness.methods.catalogue import build_method
 from harness.models.resnet import ResNet
@@ -33,6 +32,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.metrics import ONLINE_TOP1
 from harness.specs.run_key import run_key
 from harness.specs.style import PAPER_STYLE, ViewStyle
+from harness.study.encoders.exporting import export_encoder
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.messages import mentions, raises_naming

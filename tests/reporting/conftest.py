@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import table_ids
-from harness.config.resolve import list_metric_names
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.resolve import list_metric_names
+from harness.config.experiment.definition import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.reporting.statistics import CellNumber, Place
 from harness.reporting.table import Table, build_table

@@ -11,15 +11,15 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.baseline import match_baseline_rows
+from harness.reporting.formats.markdown import render_markdown, render_notes
+from harness.reporting.formats.table_files import write_table
+from harness.reporting.formats.text_table import format_difference, format_our_number, legend_lines
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.statistics import TOO_FEW_SEEDS, qualify_verdict
 from harness.reporting.table import Table
-from harness.reporting.table_files import write_table
-from harness.reporting.text_table import format_difference, format_our_number, legend_lines
 from harness.study.report import build_tables
 from harness.study.study import Study
 from harness.tracking.records import Record

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from PIL import ImageColor
 
-from harness.reporting.colours import choose_colour
+from harness.reporting.figures.colours import choose_colour
+from harness.reporting.formats.text_table import format_our_number
 from harness.reporting.page import Page, write_page
 from harness.reporting.page_runs import CURVE_TITLES
-from harness.reporting.text_table import format_our_number
 from harness.tracking.records import MetricPoint
 from tests.support.messages import mentions
 from tests.support.programs.chromium import Chromium, find_chromium

@@ -6,7 +6,7 @@ import json
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.reporting.explain import explain_cell, format_details, format_results
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results

@@ -14,13 +14,13 @@ from scipy import stats
 from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.reporting.findings import Judgement, judge_findings, read_findings
+from harness.reporting.formats.notes import MEANINGS
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.notes import MEANINGS
 from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.study.report import build_tables
-from harness.study.selection import Selection
 from harness.study.study import Study
+from harness.study.targets import Selection
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.config.expand import expand_table
-from harness.config.expanded_table import CellReplicate
-from harness.reporting.csv_files import render_details
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import CellReplicate
+from harness.reporting.formats.csv_files import render_details
 from harness.reporting.frame import tabulate_seed
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.page_runs import collect_provenance

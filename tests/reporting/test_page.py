@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.custom_rows import CustomCell
-from harness.reporting.colours import choose_colour
-from harness.reporting.csv_files import render_details
+from harness.config.experiment.custom_rows import CustomCell
+from harness.reporting.figures.colours import choose_colour
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import Finding, Judgement, format_judgement
+from harness.reporting.formats.csv_files import render_details
+from harness.reporting.formats.text_table import format_paper_number
 from harness.reporting.page import Page, render_page, typeset_powers, write_page
 from harness.reporting.page_runs import CURVE_TITLES, collect_curves, server_address
 from harness.reporting.table import build_table
-from harness.reporting.text_table import format_paper_number
 from harness.specs.kinds import get_metric
 from harness.tracking.records import PICTURE_FILE, MetricPoint
 from harness.tracking.results_file import ResultsFile

@@ -9,11 +9,11 @@ from statistics import fmean
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import table_ids
+from harness.reporting.formats.text_table import format_our_number
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
-from harness.reporting.text_table import format_our_number
 from harness.specs.kinds import get_metric
 from tests.reporting.conftest import layout_of
 from tests.support.memory_store import MemoryStore, make_record

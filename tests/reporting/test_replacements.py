@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.reporting.figures.papers import FIGURES
+from harness.reporting.formats.notes import list_warnings
 from harness.reporting.layouts.table_layout import read_table_layout
-from harness.reporting.notes import list_warnings
 from harness.reporting.replacements import notable_replacements
 from harness.reporting.table import Table, build_table
 from tests.reporting.conftest import named_cells, notes_lost

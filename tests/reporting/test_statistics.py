@@ -15,7 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy import stats
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
+from harness.reporting.formats.text_table import format_our_number
 from harness.reporting.frame import COLUMNS, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout
 from harness.reporting.statistics import (
@@ -28,7 +29,6 @@ from harness.reporting.statistics import (
     wilson_interval,
 )
 from harness.reporting.table import Table, build_table
-from harness.reporting.text_table import format_our_number
 from harness.specs.datasets import assume_datasets, dataset_facts
 from tests.support.memory_store import MemoryStore, make_record
 

@@ -19,14 +19,14 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.reporting.explain import explain_cell
+from harness.reporting.formats.table_files import write_table
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.reporting.statistics import INTERVAL_NAME, CellNumber
 from harness.reporting.table import Table, build_table
-from harness.reporting.table_files import write_table
 from harness.study.study import Study
 from harness.tracking.records import Record
 from harness.tracking.results import Copy, Results

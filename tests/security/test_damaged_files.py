@@ -35,8 +35,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from PIL import Image
 
-from harness.config.expand import expand_experiment, expand_table
-from harness.config.experiment import read_experiment
+from harness.config.expansion.expand import expand_experiment, expand_table
+from harness.config.experiment.definition import read_experiment
 from harness.core.errors import UserError
 from harness.data.preparation.convert import ImageConverter
 from harness.data.preparation.prepare import prepare_custom_dataset
@@ -119,8 +119,8 @@ def encoder(file: str, folder: Path) -> None:
 
 
 def imported(file: str, folder: Path) -> None:
-    from harness.execution.importing import import_encoder  # noqa: PLC0415  # imports torch
     from harness.planning.site import Site  # noqa: PLC0415
+    from harness.study.encoders.importing import import_encoder  # noqa: PLC0415  # imports torch
 
     with tempfile.TemporaryDirectory() as checkout:
         (Path(checkout) / "experiments" / "recipes").mkdir(parents=True)

@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.names import experiment_file_names
+from harness.config.find_files import experiment_file_names
 from harness.config.site_settings import SITE_VARIABLES, home_folder
 from harness.core import paths
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import write_file
-from harness.study.references import resolve_encoder
+from harness.study.encoders.references import resolve_encoder
 from tests.support import GOLDEN_FOLDER, copy_declarations
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
 from tests.support.messages import mentions, raises_naming

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.files import temporary_path
 from harness.data.raw_files.synthetic import write_file
-from harness.launch.slurm import prepare_job
+from harness.launch.slurm.submit import prepare_job
 from harness.planning.site import read_site
 from harness.tracking.results_file import write_results_file
 from tests.support import GOLDEN_FOLDER, copy_declarations

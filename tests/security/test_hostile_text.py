@@ -12,11 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, print_line, print_notice
-from harness.reporting.latex import escape_latex
-from harness.reporting.markdown import escape_markdown
+from harness.reporting.formats.latex import escape_latex
+from harness.reporting.formats.markdown import escape_markdown
 from harness.tracking.results_file import write_results_file
 from tests.support import copy_declarations
 from tests.support.generated_results import GeneratedResults

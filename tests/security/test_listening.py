@@ -19,8 +19,8 @@ pytest.importorskip("ray")
 import ray
 
 from harness.execution.context import RunContext
-from harness.launch.cluster import connect_to_ray
-from harness.launch.train import train_with_workers
+from harness.launch.ray_cluster import connect_to_ray
+from harness.launch.ray_train.trainer import train_with_workers
 from tests.support import CHECKOUT, python_path
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -71,7 +71,7 @@ def test_the_workers_of_a_run_listen_only_on_loopback(tmp_path: Path) -> None:
 
 def test_only_its_owner_can_read_a_new_token(tmp_path: Path) -> None:
     """Use a new process, because Ray reads its token only once."""
-    code = "from harness.launch.cluster import connect_to_ray\nwith connect_to_ray(None): pass"
+    code = "from harness.launch.ray_cluster import connect_to_ray\nwith connect_to_ray(None): pass"
     variables = {name: value for name, value in os.environ.items() if not name.startswith("RAY_AUTH_")}
     variables |= {"HOME": str(tmp_path), **python_path(CHECKOUT)}
     subprocess.run([sys.executable, "-c", code], env=variables, umask=0o022, check=True)

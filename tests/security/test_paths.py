@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.names import read_experiment_file
+from harness.config.find_files import read_experiment_file
 from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset

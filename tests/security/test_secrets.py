@@ -17,7 +17,7 @@ from mlflow.exceptions import MlflowException
 from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.core.text import mask_secrets
-from harness.tracking.mlflow import Mlflow
+from harness.tracking.mlflow.client import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError
 from tests.support import copy_declarations
@@ -154,7 +154,7 @@ def test_successful_commands_print_no_password(
     uri = f"https://user:{SECRET}@mlflow.example/base"
     monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
     client = MlflowClient(f"sqlite:///{checkout / 'server.db'}")
-    monkeypatch.setattr("harness.tracking.mlflow.MlflowClient", lambda _uri: client)
+    monkeypatch.setattr("harness.tracking.mlflow.client.MlflowClient", lambda _uri: client)
     for words in (*COMMANDS, ("report", "rates", "--from", uri)):
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
@@ -171,7 +171,7 @@ def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.
     def fail(_uri: str) -> None:
         raise MlflowException(f"{'x' * 80} https://user:{SECRET}{'y' * 60}@host/ says no")
 
-    monkeypatch.setattr("harness.tracking.mlflow.MlflowClient", fail)
+    monkeypatch.setattr("harness.tracking.mlflow.client.MlflowClient", fail)
     with pytest.raises(TrackingError) as caught:
         store.list_experiments()
     assert PART not in str(caught.value)

@@ -14,7 +14,7 @@ import pytest
 
 import harness
 from harness.cli import COMMANDS
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.specs.run_key import run_key

@@ -13,7 +13,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import pytest
 
 from harness import Study
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.specs.encoders import ImportedEncoderSpec

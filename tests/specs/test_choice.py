@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import table_ids
 from harness.specs.choice import ChoiceSpec
 
 

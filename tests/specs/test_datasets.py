@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.specs.datasets import (
     assume_datasets,

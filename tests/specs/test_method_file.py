@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.names import experiment_file_names
+from harness.config.expansion.expand import expand_table
+from harness.config.find_files import experiment_file_names
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.specs.code_file import read_code_copy

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.config.resolve import list_metric_names
+from harness.config.expansion.resolve import list_metric_names
 from harness.specs.kinds import find_kinds, find_metric, get_metric
 from harness.specs.metrics import Metric
 from tests.support import CHECKOUT

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
-from harness.config.names import profile_names
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import table_ids
+from harness.config.find_files import profile_names
 from harness.core.from_dict import from_dict
 from harness.evaluation.linear.spec import LinearSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec

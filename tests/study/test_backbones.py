@@ -15,8 +15,8 @@ from safetensors import safe_open
 from safetensors.torch import load_file
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from harness.cli import main
-from harness.config.experiment import saved_names
+from harness.config.experiment.definition import saved_names
 from harness.execution import method_check
 from harness.planning.site import read_site
 from harness.study.report import Report
@@ -45,7 +45,7 @@ class Whitened(Method):
 def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
     monkeypatch.setattr(Study, "report", lambda _: Report({}))
-    monkeypatch.setattr("harness.study.smoke_test.ensure_datasets", lambda *_: pytest.fail("it went on"))
+    monkeypatch.setattr("harness.study.smoke_test.run.ensure_datasets", lambda *_: pytest.fail("it went on"))
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.default_names import complete_name
-from harness.config.expand import expand_table
-from harness.config.labels import UNTRAINED_TITLE
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.labels import UNTRAINED_TITLE
+from harness.config.experiment.naming import complete_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder, read_spec, write_spec

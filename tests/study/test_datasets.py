@@ -13,12 +13,12 @@ import numpy as np
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SPLITS
 from harness.planning.plan import Plan
+from harness.reporting.formats.text_table import _explain_absence
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
-from harness.reporting.text_table import _explain_absence
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value

@@ -15,9 +15,9 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.config.default_names import complete_name
-from harness.config.expand import expand_experiment, expand_table
-from harness.config.experiment import saved_names
+from harness.config.expansion.expand import expand_experiment, expand_table
+from harness.config.experiment.definition import saved_names
+from harness.config.experiment.naming import complete_name
 from harness.config.saving import save_experiment
 from harness.data.preparation import inventory
 from harness.planning.machines import find_machine

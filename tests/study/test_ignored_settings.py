@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 import torch
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.execution.method_check import find_unused_settings
+from harness.specs.method_analysis import CLASS_SETTINGS
 from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.unused_settings import CLASS_SETTINGS
 from harness.study.study import Study
 from harness.tracking.records import RunsFolder
 from harness.training.step import train_step

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expanded_table import CellReplicate
+from harness.config.expansion.expanded_table import CellReplicate
 from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.study.study import Study

@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.files import write_json
 from harness.core.paths import PACKAGE_FOLDER
 from harness.planning.plan import Plan

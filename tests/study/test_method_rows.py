@@ -15,20 +15,20 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.config.expand import expand_experiment, expand_table
-from harness.config.experiment import saved_names
+from harness.config.expansion.expand import expand_experiment, expand_table
+from harness.config.experiment.definition import saved_names
 from harness.config.saving import save_experiment
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
+from harness.reporting.formats.markdown import render_markdown
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.markdown import render_markdown
 from harness.reporting.table import build_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.report import report_folder
-from harness.study.selection import Selection
 from harness.study.sharing import unpack_definition
 from harness.study.study import Study
+from harness.study.targets import Selection
 from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT

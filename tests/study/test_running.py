@@ -13,7 +13,7 @@ import pytest
 
 from harness import Study
 from harness.cli import main
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expansion.expand import declared_cell_ids, expand_table
 from harness.planning.plan import Plan
 from harness.tracking.code_version import code_digest
 from harness.tracking.records import Record, RunsFolder
@@ -38,7 +38,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
             act()
             return SimpleNamespace(statuses={}, errors={})
 
-        monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
+        monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=execute_plan))
 
     return replace_by
 
@@ -124,7 +124,7 @@ def test_a_failed_run_that_another_job_has_finished_is_evaluated(
             statuses = {replicate.evaluation_key: "done"}
         return SimpleNamespace(statuses=statuses, errors={})
 
-    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
+    monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=execute_plan))
     study = Study("5b", seeds=1, cell="byol")
     study.run()
     assert [snapshot.status for snapshot in study.status()] == ["done", "done"]
@@ -203,7 +203,7 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
 
     for seed in range(finished_before):
         finish_seed(seed)
-    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
+    monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=execute_plan))
     assert main(["run", "5b", "--seeds", "3"]) == 0
     assert capsys.readouterr().out.count("**Table 5b.**") == printed
 

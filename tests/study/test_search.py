@@ -13,10 +13,10 @@ from matplotlib.figure import Figure
 
 import harness
 from harness.cli import main
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.experiment import saved_names
+from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.definition import saved_names
 from harness.planning.plan import Plan
-from harness.reporting.markdown import render_markdown
+from harness.reporting.formats.markdown import render_markdown
 from harness.study.report import Report
 from harness.study.search import recall_experiment
 from harness.study.study import Study

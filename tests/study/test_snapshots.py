@@ -13,11 +13,11 @@ from safetensors.torch import load_file
 
 import harness
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.launch.driver import make_run_context
 from harness.planning.site import read_site
-from harness.study.job import open_job, write_job
-from harness.tracking.mlflow_rows import describe_view
+from harness.study.slurm_job import open_job, write_job
+from harness.tracking.mlflow.rows import describe_view
 from harness.tracking.records import Record, RunsFolder, snapshot_file
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import read_plan, read_weights, run_here

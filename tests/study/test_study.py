@@ -17,14 +17,14 @@ from PIL import Image
 
 import harness
 from harness.cli import main
-from harness.config.experiment import saved_names
-from harness.config.names import profile_names
+from harness.config.experiment.definition import saved_names
+from harness.config.find_files import profile_names
 from harness.core.text import Say
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, list_runs
 from harness.planning.site import Site
-from harness.reporting.csv_files import render_details
-from harness.reporting.markdown import render_markdown
+from harness.reporting.formats.csv_files import render_details
+from harness.reporting.formats.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.sharing import export_results
@@ -89,7 +89,7 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
     expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
     outcome = SimpleNamespace(statuses={}, errors={}, gpus=ClusterGpus(0))
-    monkeypatch.setattr("harness.launch.tune.execute_plan", execute := Mock(return_value=outcome))
+    monkeypatch.setattr("harness.launch.ray_tune.sweep.execute_plan", execute := Mock(return_value=outcome))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
     listed = Mock(wraps=list_runs)
     monkeypatch.setattr("harness.planning.plan.list_runs", listed)

@@ -12,14 +12,14 @@ import pytest
 from matplotlib.figure import Figure
 
 from harness.cli import main
-from harness.config.default_names import complete_name
-from harness.config.expand import expand_table
-from harness.config.experiment import find_experiment
-from harness.config.labels import title_settings
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import find_experiment
+from harness.config.experiment.labels import title_settings
+from harness.config.experiment.naming import complete_name
 from harness.config.site_settings import experiments_folder
 from harness.reporting.winners import find_winners
 from harness.specs.pretraining import PretrainSpec
-from harness.study.references import resolve_cell
+from harness.study.encoders.references import resolve_cell
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.messages import mentions

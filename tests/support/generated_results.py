@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import DirectionCounts

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.specs.pretraining import PretrainSpec
 
 

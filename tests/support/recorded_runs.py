@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.support import CHECKOUT
 

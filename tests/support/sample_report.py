@@ -6,10 +6,10 @@ import random
 from collections.abc import Iterable
 from typing import Any
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import CellReplicate
-from harness.config.experiment import table_ids
-from harness.config.resolve import list_metric_names
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import CellReplicate
+from harness.config.expansion.resolve import list_metric_names
+from harness.config.experiment.definition import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
 from harness.reporting.page import Page
 from harness.reporting.table import Table, build_table

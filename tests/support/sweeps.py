@@ -10,9 +10,9 @@ from unittest.mock import Mock
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import EXPERIMENT_FILE
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
 from harness.study.search import recall_experiment
 from harness.tracking.records import Record

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.reporting.notes import note_sections
+from harness.reporting.formats.notes import note_sections
 from harness.reporting.table import Table
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.config.saving import save_experiment
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value

@@ -21,7 +21,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
 from harness import Study
-from harness.config.experiment import table_ids
+from harness.config.experiment.definition import table_ids
 from harness.core.lease import hold_packages
 from harness.planning.estimate import announce_work
 from tests.support import CHECKOUT

@@ -12,8 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.core.files import pid_namespace_id

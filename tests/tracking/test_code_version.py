@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.config.expand import expand_experiment
-from harness.config.experiment import find_experiment
+from harness.config.expansion.expand import expand_experiment
+from harness.config.experiment.definition import find_experiment
 from harness.specs.base import RunSpec
 from harness.specs.kinds import find_kinds
 from harness.tracking import code_version
@@ -244,7 +244,7 @@ def test_only_the_syntax_tree_counts(tmp_path: Path, old: str, new: str, counts:
         "data/readers/places365.py",
         "core/version.py",
         "reporting/page.py",
-        "config/expand.py",
+        "config/expansion/expand.py",
         "training/.#rate.py",
         "training/.ipynb_checkpoints/rate-checkpoint.py",
     ],

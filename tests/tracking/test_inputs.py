@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.planning.plan import read_status
 from harness.reporting.frame import tabulate_curves
 from harness.specs.encoders import ImportedEncoderSpec

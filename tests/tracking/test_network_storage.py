@@ -18,13 +18,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core import files
 from harness.core.files import write_atomically
 from harness.study import running
-from harness.tracking import sqlite_file
 from harness.tracking.attempts import Attempt, attempt_is_over, begin_attempt
-from harness.tracking.mlflow import Mlflow
+from harness.tracking.mlflow import sqlite_file
+from harness.tracking.mlflow.client import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, TrackingError
 from tests.support.messages import raises_naming

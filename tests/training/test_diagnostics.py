@@ -11,7 +11,7 @@ import torch
 from scipy.spatial.distance import pdist
 from sklearn.decomposition import PCA
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import read_table_layout

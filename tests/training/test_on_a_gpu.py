@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear.compute import LinearProbe

@@ -13,7 +13,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.finetune.compute import Finetuning

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.pretraining import PretrainSpec

@@ -28,7 +28,7 @@ from harness import Study
 from harness.core.errors import ConfigError
 from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
-from harness.launch.cluster import NodeError
+from harness.launch.ray_cluster import NodeError
 from harness.specs.base import ENCODER_FILE, RunSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, read_spec
@@ -80,8 +80,8 @@ class DeclaredCluster:
         monkeypatch.setattr("harness.execution.compile_check.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
         monkeypatch.setattr(ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "0"))
-        monkeypatch.setattr("harness.launch.trial.require_gpu", lambda _: None)
-        monkeypatch.setattr("harness.launch.trial.execute_run", self._note_run)
+        monkeypatch.setattr("harness.launch.ray_tune.trial.require_gpu", lambda _: None)
+        monkeypatch.setattr("harness.launch.ray_tune.trial.execute_run", self._note_run)
 
     def _build_task(self, num_gpus: int = 0, **_: object) -> Callable:
         """Return a decorator like `ray.remote`; only a task that asks for a GPU is ever executed."""

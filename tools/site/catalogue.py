@@ -5,8 +5,8 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from harness.config.expand import expand_table
-from harness.config.experiment import read_table, table_ids
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import read_table, table_ids
 from harness.core.paths import project_root
 from harness.planning.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
 from harness.planning.machines import read_machines

@@ -14,9 +14,9 @@ import yaml
 import harness.methods
 from harness.cli import COMMAND_GROUPS, add_command_arguments
 from harness.commands.config import read_settings
-from harness.config.experiment import DEFAULT_EVALUATION
-from harness.config.names import PAPER_PROFILE
-from harness.config.setting_names import EVALUATION_PREFIX
+from harness.config.experiment.definition import DEFAULT_EVALUATION
+from harness.config.find_files import PAPER_PROFILE
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.paths import project_root
 
 EXAMPLE_RECIPE = "byol_r50_300ep"

@@ -9,8 +9,8 @@ from pathlib import Path
 from harness import Study
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.figures.paper_figure import draw_paper_figure
-from harness.reporting.markdown import escape_markdown, render_markdown
-from harness.reporting.notes import ADVICE, describe_origin, list_warnings
+from harness.reporting.formats.markdown import escape_markdown, render_markdown
+from harness.reporting.formats.notes import ADVICE, describe_origin, list_warnings
 from harness.reporting.table import Table
 from harness.study.report import Report
 from harness.tracking.results_file import ResultsFile

@@ -17,7 +17,7 @@ from harness.core.devices import wait_for_gpu
 from harness.core.text import pluralize
 from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
-from harness.launch.process_group import StoreSocket, join_process_group, open_store_socket
+from harness.launch.ray_train.process_group import StoreSocket, join_process_group, open_store_socket
 
 TENSOR_BYTES = 1 << 26  # large enough to be bandwidth-bound; the gradients of a ResNet-50 have 94 MB
 REPEATS = 5

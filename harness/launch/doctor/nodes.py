@@ -18,19 +18,19 @@ from harness.core.devices import COMPILER_REMEDY, find_missing_compiler, require
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes, pluralize
 from harness.execution.compile_check import MOST_EAGER_HOURS
-from harness.launch.cluster import (
-    Node,
-    check_resources_fit,
-    connect_to_ray,
-    describe_idle_gpus,
-    inspect_nodes,
-)
 from harness.launch.doctor.findings import Finding, explain_error
 from harness.launch.doctor.loader import check_loader
 from harness.launch.doctor.network import check_network
 from harness.launch.doctor.scratch import check_scratch
 from harness.launch.doctor.storage import check_storage
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
+from harness.launch.ray_cluster import (
+    Node,
+    check_resources_fit,
+    connect_to_ray,
+    describe_idle_gpus,
+    inspect_nodes,
+)
 from harness.planning.gpus import (
     Resources,
     describe_lack_of_memory,

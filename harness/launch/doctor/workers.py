@@ -10,8 +10,8 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from harness.core.errors import first_line
-from harness.launch.cluster import pin_to_node
 from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding, explain_error
+from harness.launch.ray_cluster import pin_to_node
 
 Answer = TypeVar("Answer")
 

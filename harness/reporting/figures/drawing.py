@@ -18,7 +18,7 @@ from matplotlib.mathtext import MathTextParser
 
 from harness.core.files import write_atomically
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
-from harness.reporting.latex import (
+from harness.reporting.formats.latex import (
     BIBLIOGRAPHY_FILE,
     CITE_MACROS,
     cite_source,

@@ -12,13 +12,13 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.text import join_words, pluralize
-from harness.reporting.colours import GREY
-from harness.reporting.csv_files import join_rows
+from harness.reporting.figures.colours import GREY
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
+from harness.reporting.formats.csv_files import join_rows
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.replacements import describe_scale
 from harness.reporting.table import Table

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import TYPE_CHECKING
 
-from harness.reporting.colours import EXAMPLE_COLOURS, GREY, choose_colour
+from harness.reporting.figures.colours import EXAMPLE_COLOURS, GREY, choose_colour
 from harness.specs.metrics import REPRESENTATION_UNIFORMITY
 
 if TYPE_CHECKING:

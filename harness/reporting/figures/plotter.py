@@ -13,9 +13,9 @@ import pandas as pd
 from matplotlib.axes import Axes
 from matplotlib.patches import Wedge
 
-from harness.config.custom_rows import CUSTOM_PREFIX
-from harness.config.expanded_table import ExpandedTable
-from harness.reporting.colours import choose_colour
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.custom_rows import CUSTOM_PREFIX
+from harness.reporting.figures.colours import choose_colour
 from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
 from harness.reporting.table import Table
 from harness.tracking.results import Results

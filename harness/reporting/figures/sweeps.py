@@ -16,15 +16,15 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import LogLocator, MaxNLocator, NullLocator
 
-from harness.config.cells import is_before_training
-from harness.config.labels import METHOD_COLUMN, describe_values, is_latex
-from harness.reporting.colours import GREY, choose_colour
+from harness.config.experiment.cells import is_before_training
+from harness.config.experiment.labels import METHOD_COLUMN, describe_values, is_latex
+from harness.reporting.figures.colours import GREY, choose_colour
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, fit_label, make_figure
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
 from harness.reporting.figures.plotter import MARKERS
+from harness.reporting.formats.text_table import SIGNS, format_our_number
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.table import Table
-from harness.reporting.text_table import SIGNS, format_our_number
 from harness.specs.kinds import get_metric
 
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from harness.config.cells import UNTRAINED_CELL
-from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
-from harness.config.expand import declared_cell_ids
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.config.experiment import Experiment, find_base
-from harness.config.labels import UNTRAINED_TITLE, describe_values, title_settings, value_to_label
-from harness.config.names import is_file_name, short_name
-from harness.config.profile import replace_bfloat16
+from harness.config.expansion.expand import declared_cell_ids
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
+from harness.config.experiment.definition import Experiment, find_base
+from harness.config.experiment.labels import UNTRAINED_TITLE, describe_values, title_settings, value_to_label
+from harness.config.find_files import is_file_name, short_name
+from harness.config.settings.profile import replace_bfloat16
 from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,

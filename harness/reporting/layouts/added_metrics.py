@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS

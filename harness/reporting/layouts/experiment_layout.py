@@ -9,11 +9,11 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from harness.config.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
-from harness.config.encoders import WEIGHTS, read_description
-from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
-from harness.config.experiment import Experiment, read_table
-from harness.config.labels import (
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable, describe_training
+from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
+from harness.config.experiment.definition import Experiment, read_table
+from harness.config.experiment.encoders import WEIGHTS, read_description
+from harness.config.experiment.labels import (
     METHOD_COLUMN,
     describe_values,
     is_latex,
@@ -24,10 +24,10 @@ from harness.config.labels import (
     title_settings,
     value_to_label,
 )
-from harness.config.names import short_name
-from harness.config.profile import LENGTH_RULES, replace_bfloat16
+from harness.config.find_files import short_name
 from harness.config.saving import list_own_texts
-from harness.config.setting_names import EVALUATION_PREFIX
+from harness.config.settings.names import EVALUATION_PREFIX
+from harness.config.settings.profile import LENGTH_RULES, replace_bfloat16
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
 from harness.reporting.frame import list_hidden_cells, score_cells

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from harness.config.expand import expand_table
-from harness.config.names import PAPER_PROFILE
+from harness.config.expansion.expand import expand_table
+from harness.config.find_files import PAPER_PROFILE
 from harness.specs.run_key import to_json_value
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
-from harness.config.expand import declared_cell_ids
-from harness.config.experiment import list_table_files, table_ids
-from harness.config.labels import describe_values
-from harness.config.resolve import list_metric_names
+from harness.config.expansion.expand import declared_cell_ids
+from harness.config.expansion.resolve import list_metric_names
+from harness.config.experiment.definition import list_table_files, table_ids
+from harness.config.experiment.labels import describe_values
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root

@@ -10,7 +10,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.augmentation.augment import make_views, make_views_torch
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import draw_view_params

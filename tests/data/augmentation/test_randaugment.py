@@ -11,7 +11,7 @@ import torch
 from PIL import Image, ImageEnhance, ImageOps
 from torch import Tensor
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.augmentation import augment
 from harness.data.augmentation.randaugment import randaugment
 from harness.data.augmentation.random_params import ViewParams, draw_view_params

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.stats import chisquare
 
-from harness.config.layers import nest_values
-from harness.config.views import read_views
+from harness.config.settings.layers import nest_values
+from harness.config.settings.views import read_views
 from harness.core.from_dict import from_dict
 from harness.data.augmentation import philox, randaugment
 from harness.data.augmentation.random_params import (

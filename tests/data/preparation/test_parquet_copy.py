@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import DataError
 from harness.data.preparation.parquet_copy import FILE_PATTERNS, find_parquet_files, read_parquet_copy
 from harness.data.storage.prepared_dataset import open_dataset

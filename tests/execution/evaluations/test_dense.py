@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.evaluation.depth.spec import DepthSpec
 from harness.evaluation.detection.spec import DetectionSpec

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.logistic.spec import LogisticSpec

@@ -16,7 +16,7 @@ import pytest
 import torch
 import torch.multiprocessing
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.evaluation import frozen_encoder
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec

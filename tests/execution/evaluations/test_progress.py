@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.knn.spec import KnnSpec

@@ -15,7 +15,7 @@ import pytest
 import torch
 import torch.multiprocessing
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec

@@ -10,12 +10,12 @@ import pytest
 import yaml
 
 from harness.core.from_dict import from_dict
-from harness.execution.exporting import export_encoder
-from harness.execution.importing import import_encoder
 from harness.models.interop.import_options import ImportOptions
 from harness.planning.site import Site
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
+from harness.study.encoders.exporting import export_encoder
+from harness.study.encoders.importing import import_encoder
 from harness.tracking.records import RunsFolder
 
 

@@ -18,7 +18,7 @@ from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
 from harness.cli import main
-from harness.config.encoders import read_description
+from harness.config.experiment.encoders import read_description
 from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
 from harness.models.interop.resnets import EncoderConventions, Padding, build_imported_encoder, match_resnet

@@ -16,7 +16,6 @@ from torch import nn
 
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
-from harness.execution.exporting import export_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 from harness.planning.site import Site
@@ -24,6 +23,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.study.encoders.exporting import export_encoder
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder, write_spec
 from tests.support import GOLDEN_FOLDER

@@ -14,13 +14,12 @@ import torch
 import torchvision
 from safetensors.torch import save_file
 
-from harness.config.expand import expand_table
-from harness.config.names import read_experiment_file
+from harness.config.expansion.expand import expand_table
+from harness.config.find_files import read_experiment_file
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.importing import import_encoder
 from harness.execution.run import execute_run
 from harness.launch.driver import check_imported_encoders
 from harness.models.resnet import ResNet
@@ -33,6 +32,7 @@ from harness.reporting.table import build_table
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.study.encoders.importing import import_encoder
 from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec, write_spec
 from tests.support import GOLDEN_FOLDER, copy_declarations

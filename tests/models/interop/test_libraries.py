@@ -17,17 +17,17 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor
 from torchvision.transforms.functional import normalize
 
-from harness.config.encoders import read_description
-from harness.config.names import experiment_file_names
+from harness.config.experiment.encoders import read_description
+from harness.config.find_files import experiment_file_names
 from harness.core.errors import ConfigError, DataError
 from harness.execution.encoders import build_encoder, load_encoder
-from harness.execution.exporting import export_encoder
-from harness.execution.importing import import_encoder
 from harness.models.interop.hub import not_for_images
 from harness.models.interop.import_options import ImportOptions
 from harness.models.resnet import ResNet
 from harness.planning.site import Site
 from harness.specs.run_key import run_key
+from harness.study.encoders.exporting import export_encoder
+from harness.study.encoders.importing import import_encoder
 from tests.support.foreign_encoders import (
     HALF,
     IMAGE_SIZE,

@@ -10,10 +10,10 @@ import pytest
 from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
-from harness.config.expand import expand_table
-from harness.config.labels import UNTRAINED_TITLE
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.labels import UNTRAINED_TITLE
 from harness.planning.site import read_site
-from harness.reporting.colours import GREY, choose_colour
+from harness.reporting.figures.colours import GREY, choose_colour
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.sweeps import declare, finish

@@ -10,9 +10,9 @@ import pytest
 
 from harness.config.saving import is_superseded
 from harness.core.errors import ConfigError
+from harness.reporting.formats.notes import list_warnings
+from harness.reporting.formats.text_table import find_best_numbers, legend_lines
 from harness.reporting.layouts.experiment_layout import build_layout
-from harness.reporting.notes import list_warnings
-from harness.reporting.text_table import find_best_numbers, legend_lines
 from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder
 from tests.support.messages import raises_naming

@@ -11,11 +11,11 @@ import pytest
 from matplotlib.figure import Figure
 
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.experiment import find_experiment, saved_names
-from harness.config.labels import UNTRAINED_TITLE, title_settings
+from harness.config.expansion.expand import expand_table
+from harness.config.experiment.definition import find_experiment, saved_names
+from harness.config.experiment.labels import UNTRAINED_TITLE, title_settings
 from harness.planning.plan import run_title
-from harness.reporting.text_table import MISSING_TEXT
+from harness.reporting.formats.text_table import MISSING_TEXT
 from harness.specs.kinds import get_metric
 from harness.study.study import Study
 from harness.tracking.records import Record

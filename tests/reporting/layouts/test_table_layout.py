@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
 from harness.specs.pretraining import PretrainSpec

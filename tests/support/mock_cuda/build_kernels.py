@@ -24,7 +24,7 @@ from torch._inductor.runtime.triton_heuristics import CachingAutotuner
 from torch.fx import GraphModule
 from torch.testing._internal.distributed.fake_pg import FakeStore
 
-from harness.config.expand import expand_table
+from harness.config.expansion.expand import expand_table
 from harness.data.augmentation.augment import make_views
 from harness.data.augmentation.random_params import draw_view_params
 from harness.models.resnet import ENCODERS

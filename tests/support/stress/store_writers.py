@@ -21,9 +21,9 @@ from pathlib import Path
 from queue import Empty
 from typing import Any
 
-from harness.config.expand import expand_table
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.tracking.mlflow import Mlflow
+from harness.config.expansion.expand import expand_table
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.tracking.mlflow.client import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError
 

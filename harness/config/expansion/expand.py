@@ -1,0 +1,245 @@
+"""Derive an experiment's runs from its recipes, the changes of each cell, and a profile."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from harness.config.expansion.deviations import compare_with_paper
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.no_effect import check_effects, refuse_ineffective_grids
+from harness.config.expansion.resolve import Resolver
+from harness.config.experiment.cells import (
+    UNTRAINED_CELL,
+    DeclaredCell,
+    apply_fixed_values,
+    is_before_training,
+    list_rows,
+    repeat_evaluations,
+    vary_rows,
+)
+from harness.config.experiment.custom_rows import repeat_cells
+from harness.config.experiment.definition import NO_EVALUATION, Experiment, find_experiment, read_table
+from harness.config.experiment.encoders import read_description
+from harness.config.settings.layers import list_values
+from harness.config.settings.names import EVALUATION_PREFIX
+from harness.config.settings.profile import Profile
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.specs.base import EncoderSpec, RunSpec, replace_settings
+from harness.specs.encoders import ImportedEncoderSpec, find_subject_key
+from harness.specs.run_key import run_key
+
+
+def expand_experiment(
+    experiment: Experiment, profile: str, cell: str | None = None, also: Collection[int] = ()
+) -> ExpandedTable:
+    """Return the runs of an experiment, or of one `cell`, with a profile. `also` lists additional seeds."""
+    stops_early = experiment.search is not None and experiment.search.stop_early
+    experiment = experiment.as_sweep()
+    rules = Profile.read(profile)
+    profile_file, *_ = rules.files[0]
+    if experiment.values == "recipe":
+        rules = Profile()
+    resolver = Resolver(experiment, rules)
+    find_key = partial(_join_result_keys, experiment, resolver)
+
+    rows = list(list_rows(experiment))
+    custom = {}
+    if experiment.custom_cells:
+        for repeated, facts in repeat_cells(experiment, tuple(rows)):
+            rows.append(repeated)
+            custom[repeated.name] = facts
+    cells = vary_rows(experiment, rows, find_key)
+    cells = check_effects(experiment, [*cells, *repeat_evaluations(experiment, cells)], resolver)[: len(cells)]
+    refuse_ineffective_grids(experiment, cells)
+    seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
+    wants_untrained = profile_file.untrained or experiment.values == "recipe"
+    if wants_untrained and NO_EVALUATION not in experiment.evaluations and (cell is None or is_before_training(cell)):
+        cells += filter(None, [_declare_untrained(experiment, cells, resolver)])
+    cells += repeat_evaluations(experiment, cells)
+    if cell is not None:
+        names = [one.name for one in cells]
+        if cell not in names:
+            raise ConfigError(f"table {experiment.id}: {unknown_name_message(cell, names, 'cell')}")
+        cells = [cells[names.index(cell)]]
+        seeds_declared = cells[0].seeds or len(experiment.seeds)
+
+    seeds = tuple(dict.fromkeys((*experiment.select_seeds(experiment.seed_count), *sorted(also))))
+    replicates: list[CellReplicate] = []
+    for one in cells:
+        replicates += _expand_cell(one, seeds, experiment, resolver)
+    note = profile_file.notes.get(experiment.table, "") if experiment.is_packaged else ""
+    if experiment.values == "recipe":
+        note = "The profile does not affect these runs."
+    return ExpandedTable(
+        experiment=experiment,
+        profile=profile,
+        seeds=seeds,
+        cells=tuple(one.name for one in cells),
+        replicates=tuple(replicates),
+        seeds_declared=seeds_declared,
+        rows=tuple(row.name for row in rows),
+        declared={one.name: one for one in cells},
+        tuned_on=profile_file.tuned_on,
+        note=note,
+        custom_cells={one.name: custom[one.row] for one in cells if one.row in custom},
+        stops_early=stops_early,
+        unscaled_cells=tuple(one.name for one in cells if _is_unscaled(one, resolver)),
+    )
+
+
+def expand_table(
+    table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
+) -> ExpandedTable:
+    """Look up a built-in table or a saved experiment by name, and return its runs."""
+    experiment = replace(find_experiment(table), seed_count=seeds)
+    return expand_experiment(experiment.with_setup(profile), profile, cell, also)
+
+
+def declared_cell_ids(table: str) -> tuple[str, ...]:
+    """Return the ids of a table's cells, in the order in which its file declares them."""
+    return tuple(cell.name for cell in list_rows(read_table(table)))
+
+
+def _join_result_keys(experiment: Experiment, resolver: Resolver, cell: DeclaredCell) -> str:
+    """Return the keys of all evaluations of a cell; a grid may affect only one of them."""
+    keys = []
+    for evaluated in (cell, *repeat_evaluations(experiment, [cell])):
+        (replicate,) = _expand_cell(evaluated, [0], experiment, resolver)
+        keys.append(replicate.evaluation_key)
+    return " ".join(keys)
+
+
+def _declare_untrained(
+    experiment: Experiment, cells: Sequence[DeclaredCell], resolver: Resolver
+) -> DeclaredCell | None:
+    """Return the cell that evaluates the untrained encoder; None if the trained cells have no common baseline."""
+    trained = [cell for cell in cells if not cell.imported]
+    from_scratch = [cell for cell in trained if not resolver.resolve(cell).pretraining_spec.model.weights]
+    if not from_scratch or any(cell.untrained for cell in cells):
+        return None
+    model = from_scratch[0]
+    if not experiment.cells:  # the order of the methods must not matter
+        model = min(from_scratch, key=lambda cell: (cell.method is not None, cell.row))
+    untrained = DeclaredCell(
+        name=UNTRAINED_CELL,
+        row=UNTRAINED_CELL,
+        recipe=experiment.recipe or model.recipe,
+        recipe_where=experiment.where("recipe"),
+        evaluation_name=experiment.evaluations[0],
+        evaluation_where=experiment.where("evaluate"),
+        method=model.method,  # the overrides assume its recipe
+        untrained=True,
+    )
+    untrained = apply_fixed_values(experiment, untrained)
+    # the papers' tables of several networks have no row for this cell, only a note that names its network
+    if not (experiment.is_packaged or _share_baseline([*trained, untrained], untrained.evaluation_name, resolver)):
+        return None
+    (replicate,) = _expand_cell(untrained, [0], experiment, resolver)
+    return untrained if experiment.values == "recipe" or replicate.evaluation.has_untrained_baseline else None
+
+
+def _share_baseline(cells: Sequence[DeclaredCell], evaluation: str, resolver: Resolver) -> bool:
+    """Return whether all cells have the same network, and the same dataset wherever they use an evaluation."""
+    networks = set()
+    datasets = set()
+    for cell in cells:
+        resolved = resolver.resolve(cell)
+        spec = resolved.pretraining_spec
+        networks.add((spec.architecture, spec.model.definition, frozenset(spec.model.arguments.items())))
+        if resolved.evaluation and cell.evaluation_name == evaluation:
+            datasets.add(resolved.evaluation.spec.data.dataset)
+    return len(networks) == len(datasets) == 1
+
+
+def _expand_cell(
+    cell: DeclaredCell, seeds: Sequence[int], experiment: Experiment, resolver: Resolver
+) -> Iterator[CellReplicate]:
+    """Yield the runs of a cell for each seed.
+
+    An imported encoder has no seed, so the seeds apply to its evaluations. If these have no seed either, the cell has
+    one run, which counts as one seed.
+    """
+    resolved = resolver.resolve(cell)
+    encoder, evaluation = resolved.specs
+    if evaluation is not None and evaluation.needs_feature_maps and not encoder.has_feature_maps:
+        problem = f"evaluation '{cell.evaluation_name}' needs the feature maps of a plain ResNet"
+        remedy = "use this encoder for linear evaluation, nearest neighbours, transfer or fine-tuning"
+        name = cell.imported or encoder.architecture[0]
+        raise ConfigError(f"cell '{cell.name}': {problem}, which the encoder '{name}' lacks", remedy)
+    if experiment.seeds_of == "evaluation" and not hasattr(evaluation, "seed"):
+        problem = f"evaluation '{cell.evaluation_name}' has no seed, but the table's seeds_of requires one"
+        remedy = "leave out seeds_of, or name another evaluation"
+        raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
+    comparison = compare_with_paper(cell, experiment, resolver)
+    assigned = _assign_seeds(cell, encoder, seeds[: cell.seeds], experiment)
+    earlier_keys = set()
+    for position, (seed, seeded, evaluation_seed) in enumerate(assigned):
+        key = find_subject_key(seeded)
+        final_run: RunSpec
+        candidates: tuple[RunSpec, ...] = ()
+        if evaluation is None:
+            final_run = _training_as_evaluation(seeded, cell)
+        else:
+            final_run, candidates = evaluation.runs_for(key, evaluation_seed)
+        evaluation_key = run_key(final_run)
+        if evaluation_key in earlier_keys:
+            return
+        earlier_keys.add(evaluation_key)
+        yield CellReplicate(
+            table=experiment.id,
+            cell=cell.name,
+            seed=seed,
+            position=position,
+            encoder=seeded,
+            encoder_key=key,
+            evaluation=final_run,
+            evaluation_key=evaluation_key,
+            evaluation_config=evaluation,
+            candidates=candidates,
+            **comparison._asdict(),
+        )
+
+
+class _Seed(NamedTuple):
+    """One seed of a cell: its number, its encoder, and the seed of its evaluation."""
+
+    number: int
+    encoder: EncoderSpec
+    of_evaluation: int
+
+
+def _assign_seeds(cell: DeclaredCell, spec: EncoderSpec, seeds: Sequence[int], experiment: Experiment) -> list[_Seed]:
+    """Return a cell's seed for each seed of the experiment.
+
+    A cell that refers to our runs may have fewer seeds. They keep their numbers, by which differences are paired.
+    """
+    runs = read_description(cell.imported).runs if cell.imported else {}
+    if experiment.seeds_of == "evaluation" or (isinstance(spec, ImportedEncoderSpec) and not runs):
+        return [_Seed(seed, spec.with_seed(0), seed) for seed in seeds]
+    if not runs:
+        return [_Seed(seed, spec.with_seed(seed), 0) for seed in seeds]
+    requested = experiment.select_seeds(experiment.seed_count)
+    finished = [seed for seed in runs if seed >= requested[0]] or list(runs)
+    count = min(len(seeds), len(requested))
+    return [_Seed(seed, replace_settings(spec, run=runs[seed]), 0) for seed in finished[:count]]
+
+
+def _training_as_evaluation(encoder: EncoderSpec, cell: DeclaredCell) -> RunSpec:
+    """Return the training run of a cell with `evaluation: none`; raise ConfigError if the cell needs an evaluation."""
+    has_settings = any(name.startswith(EVALUATION_PREFIX) for name in cell.changes)
+    if not isinstance(encoder, RunSpec) or has_settings:
+        problem = "has no settings" if has_settings else "requires a trained encoder; name an evaluation"
+        raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': evaluation '{NO_EVALUATION}' {problem}")
+    return encoder
+
+
+def _is_unscaled(cell: DeclaredCell, resolver: Resolver) -> bool:
+    """Return whether a cell trains a standalone recipe with a profile that scales down built-in recipes."""
+    run = resolver.resolve(cell).pretraining
+    if run is None or cell.untrained or run.folded.stack.root:
+        return False
+    return bool(resolver.profile.list_rules("pretrain", "", "", list_values(run.folded.settings)))

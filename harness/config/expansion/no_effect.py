@@ -1,0 +1,157 @@
+"""Find the values that have no effect on a cell, and refuse a value that has no effect on any cell.
+
+A value has no effect if the cell's specs are the same without it. For example, β = 0 disables the temperature, and SGD
+has no trust coefficient. In a comparison, such a value applies to the other cells.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import reduce
+from typing import Any
+
+from harness.config.expansion.resolve import ResolvedRun, Resolver
+from harness.config.experiment.cells import DeclaredCell
+from harness.config.experiment.definition import DEFAULT_RECIPE, Experiment
+from harness.config.settings.layers import Layer, Stated
+from harness.config.settings.names import EVALUATION_VIEW, OF_BOTH_VIEWS, VIEWS
+from harness.core.errors import ConfigError
+from harness.core.text import join_words
+from harness.specs.optimizers import OPTIMIZERS
+from harness.specs.pretraining import PretrainSpec
+
+_REMEDY = "remove it, or change the setting that disables it (see `harness config settings RECIPE`)"
+_NO_EFFECT = f"has no effect on any run; {_REMEDY}"
+_OF_TRAINING = ("objective.", "optimizer.", "schedule.", "model.projector", "model.predictor")
+_OF_RESNETS = ("model.width", "model.initial_scale", "model.residual_scale", "model.target_start")
+
+
+def check_effects(experiment: Experiment, cells: Sequence[DeclaredCell], resolver: Resolver) -> list[DeclaredCell]:
+    """Return the cells with their values described. Raise ConfigError for a value that no cell applies."""
+    applied = set()
+    errors: dict[tuple[str, str], str] = {}
+    checked = []
+    for cell in cells:
+        resolved = resolver.resolve(cell)
+        unapplied = []
+        for run in filter(None, (resolved.pretraining, resolved.evaluation)):
+            stack = run.folded.stack
+            applied |= {(stack.prefix + name, one.where) for name, _, one in _list_values(stack.overruled)}
+            for name, parts, one in _list_values(stack.asked):
+                is_of_cell = parts[0] in stack.of_cell
+                value = stack.prefix + name, "" if is_of_cell else one.where
+                reason = _explain(cell, run, parts, resolver)
+                if not reason or not (is_of_cell or _explain_in_own_context(cell, run, parts, resolver)):
+                    applied.add(value)
+                if not reason:  # a preset may still remove it from one of the two views
+                    unapplied += [stack.prefix + part for part in parts if part in stack.ignored]
+                    continue
+                error = errors.setdefault(value, f"{one.where}: {stack.prefix}{name}: {reason}")
+                if one.is_literal or parts[0] in stack.ignored:
+                    unapplied.append(stack.prefix + name)
+                elif is_of_cell and reason != _NO_EFFECT:  # the cell would not be what its label says
+                    raise ConfigError(error)
+        checked.append(_describe_values(replace(cell, unapplied=tuple(unapplied)), resolved.pretraining))
+    for value, error in errors.items():
+        if value not in applied and not experiment.row_combinations:  # it may apply only to a search's other trials
+            raise ConfigError(error)
+    return checked
+
+
+def _describe_values(cell: DeclaredCell, pretraining: ResolvedRun | None) -> DeclaredCell:
+    if pretraining is None:
+        return cell
+    stack = pretraining.folded.stack
+    asked = {name: one for name, one in stack.asked.items() if name not in stack.ignored}
+    return replace(cell, asked=asked, overruled=tuple(stack.overruled))
+
+
+def _list_values(layer: Layer) -> Iterator[tuple[str, Sequence[str], Stated]]:
+    """Yield each value with its name and its single settings. A value for both views needs to affect only one."""
+    single = dict(layer)
+    for name, (first, second) in OF_BOTH_VIEWS.items():
+        if first in single and single[first] == single.get(second):
+            del single[second]
+            yield name, (first, second), single.pop(first)
+    for name, one in single.items():
+        yield name, (name,), one
+
+
+def _explain(cell: DeclaredCell, run: ResolvedRun, names: Sequence[str], resolver: Resolver) -> str:
+    """Return why a value has no effect on a cell, or an empty string if it has one."""
+    stack = run.folded.stack
+    name = names[0]
+    if all(one in stack.ignored for one in names):
+        return stack.ignored[name]
+    if cell.untrained and name.startswith(_OF_TRAINING):
+        return _NO_EFFECT
+    if name == VIEWS or any(_find_value(run.raw, one) == _find_value(run.canonical, one) for one in names):
+        return ""
+    # a value that was reset may still have an effect: τ = 0 changes the type of the target
+    without = replace(cell, left_out=cell.left_out | {(one, stack.asked[one].where) for one in names})
+    try:
+        if resolver.resolve(without).specs != resolver.resolve(cell).specs:
+            return ""
+    except ConfigError:  # the other settings are invalid without this value
+        return ""
+    return _find_reason(name, run.spec) if isinstance(run.spec, PretrainSpec) else _NO_EFFECT
+
+
+def _explain_in_own_context(cell: DeclaredCell, run: ResolvedRun, names: Sequence[str], resolver: Resolver) -> str:
+    """Like `_explain`, but without the later values that change a method or a file, and may disable its values."""
+    stack = run.folded.stack
+    if stack.asked[names[0]].is_literal:
+        literal: set[str] = set()
+        replacing = set()
+        for layer in stack.layers:
+            replacing |= {(name, layer[name].where) for name in layer.keys() & literal}
+            literal |= {name for name, one in layer.items() if one.is_literal}
+            literal |= {name.replace(EVALUATION_VIEW, "data") for name in literal}  # a probe has its view's crop
+        cell = replace(cell, left_out=frozenset(replacing))
+    else:
+        cell = replace(cell, recipe=DEFAULT_RECIPE, changes={}, overrides={}, imposed=())
+    try:
+        resolved = resolver.resolve(cell)
+    except ConfigError:  # it is valid only with the later values
+        return ""
+    own = resolved.evaluation if stack.prefix else resolved.pretraining
+    assert own is not None
+    return _explain(cell, own, names, resolver) if own.folded.stack.asked.keys() >= set(names) else ""
+
+
+def _find_value(spec: object, name: str) -> Any:
+    """Return the value of a setting; None if the spec lacks it."""
+
+    def select(section: Any, part: str) -> Any:
+        return section.get(part) if isinstance(section, dict) else getattr(section, part, None)
+
+    return reduce(select, name.split("."), spec)
+
+
+def _find_reason(name: str, spec: PretrainSpec) -> str:
+    """Return why a pretraining run has reset a setting, if this tells the user what to do."""
+    objective = spec.objective
+    reason = _NO_EFFECT
+    if name == "optimizer.trust_coefficient":
+        trusting = join_words(key for key, algorithm in OPTIMIZERS.items() if algorithm.has_trust)
+        reason = f"applies only to {trusting}, not to {spec.optimizer.name}; leave it out, or set it to null"
+    elif name.startswith("model.arguments"):
+        reason = f"only timm models take arguments, and {spec.model.encoder} is not built by timm"
+    elif name in _OF_RESNETS and spec.describe_backbone():
+        reason = f"applies only to built-in ResNets with random weights; set it to {_find_value(spec, name)}"
+    elif name in ("objective.beta", "objective.normalization") and objective.name == "align":
+        reason = f"must be {_find_value(spec, name)} if objective.name is align"
+    elif name == "objective.normalization" and objective.beta:
+        reason = "must be l2 if beta is not 0: negatives use cosine similarity"
+    elif name == "objective.tangential" and objective.target == "online":
+        reason = "requires a target without gradients"
+    return reason
+
+
+def refuse_ineffective_grids(experiment: Experiment, cells: Sequence[DeclaredCell]) -> None:
+    """Raise ConfigError if all values of a varied setting give the same runs."""
+    effective = set().union(*(cell.combination for cell in cells))
+    for setting in experiment.varied:
+        if setting not in effective:
+            raise experiment.error(experiment.find_place(setting), f"all its values give the same runs; {_REMEDY}")

@@ -1,0 +1,122 @@
+"""Tell the user before any run how the profile and the table treat their values."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+from harness.config.expansion.expanded_table import ExpandedTable, describe_training, describe_unapplied_settings
+from harness.config.experiment.cells import DeclaredCell
+from harness.config.experiment.labels import title_dataset, title_row
+from harness.config.find_files import is_file_name
+from harness.config.settings.layers import overlay
+from harness.config.settings.names import FURTHER_VIEWS, VIEWS
+from harness.config.settings.views import read_preset, read_views
+from harness.core.text import escape_controls, join_words, pluralize
+
+_LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
+
+
+def list_scale_notices(expansion: ExpandedTable) -> list[str]:
+    notices = [
+        *_describe_unscaled(expansion),
+        *_describe_overruled(expansion),
+        *_describe_changed_views(expansion),
+        *describe_unapplied_settings(expansion, in_users_words=True),
+        *_describe_merged_cells(expansion),
+        *_describe_dropped_crops(expansion),
+        *describe_unequal_lengths(expansion),
+    ]
+    return [escape_controls(notice) for notice in dict.fromkeys(notices)]
+
+
+def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
+    for replicate in expansion.replicates:
+        spec = replicate.pretraining
+        if spec is None or replicate.cell not in expansion.unscaled_cells:
+            continue
+        cell = expansion.declared[replicate.cell]
+        file = Path(cell.recipe).name
+        length = describe_training([spec], [replicate])
+        yield (
+            f"The {expansion.profile} profile does not scale down {file}, which does not extend a built-in recipe: "
+            f"it trains {spec.model.encoder} at {spec.data.image_size} px for {length}. "
+            "Built-in evaluations are still scaled down."
+        )
+        literal = [name for name, one in cell.asked.items() if one.is_literal and name not in cell.overrides]
+        if cell.method and (replaced := [name for name in cell.method.recipe if name in literal]):
+            yield f"{file} overrides {join_words(replaced)} in the recipe of {cell.method.name}."
+
+
+def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
+    settings_by_row = {cell.label: list(cell.overruled) for cell in expansion.custom_cells.values()}
+    for cell in expansion.declared.values():
+        if expansion.experiment.table and cell.name not in expansion.custom_cells:
+            settings_by_row.setdefault(Path(cell.recipe).name, []).extend(cell.overruled)
+    for row, settings in settings_by_row.items():
+        if settings:
+            yield f"The table overrides {join_words(dict.fromkeys(settings))} in the recipe of {row}."
+
+
+def _describe_changed_views(expansion: ExpandedTable) -> Iterator[str]:
+    """Say where a single value replaces a value in the user's views file."""
+    for cell in expansion.declared.values():
+        named = cell.asked.get(VIEWS)
+        if not (named and is_file_name(named.value)):
+            continue
+        for name, one in overlay(read_preset(named.value, named.where)).items():
+            used = cell.asked.get(name, one)
+            if one.is_literal and used.value != one.value:
+                yield f"{used.where} overrides {name.rpartition('.')[2]} in {one.where}."
+
+
+def _describe_merged_cells(expansion: ExpandedTable) -> Iterator[str]:
+    """Warn if an override replaces the only values in which some cells differ."""
+    cells_by_run = defaultdict[str, list[DeclaredCell]](list)
+    for replicate in expansion.replicates:
+        cells_by_run[replicate.evaluation_key].append(expansion.declared[replicate.cell])
+    for first, *others in cells_by_run.values():
+        for setting in first.overrides:
+            declared = [cell.changes.get(setting) for cell in (first, *others)]
+            if len({repr(stated and stated.value) for stated in declared}) > 1:
+                names = join_words([cell.name for cell in (first, *others)])
+                yield f"Warning: overriding {setting} makes the cells {names} identical."
+
+
+def _describe_dropped_crops(expansion: ExpandedTable) -> Iterator[str]:
+    """Warn if a multi-crop method gets augmentations that have only two views."""
+    for replicate in expansion.replicates:
+        cell = expansion.declared[replicate.cell]
+        spec = replicate.pretraining
+        if not (spec and cell.method and VIEWS in cell.overrides):
+            continue
+        preset = cell.method.recipe.get(VIEWS)
+        if not (isinstance(preset, str) and any(name.startswith(FURTHER_VIEWS) for name in read_views(preset))):
+            continue
+        if len(spec.data.views.with_sizes(spec.data.image_size)) == 2:
+            chosen = Path(str(cell.find_value(VIEWS))).name
+            yield f"Warning: with augmentations={chosen}, {cell.method.name} trains without its local crops."
+
+
+def describe_unequal_lengths(expansion: ExpandedTable) -> list[str]:
+    """Return a warning if the recipes of compared rows have different epochs or datasets."""
+    experiment = expansion.experiment
+    if experiment.table and not any(is_file_name(cell.recipe or cell.method) for cell in experiment.cells):
+        return []  # the paper sets the training length of its rows, and custom rows use BYOL's
+    lengths: dict[str, str] = {}
+    for replicate in expansion.replicates:
+        cell = expansion.declared[replicate.cell]
+        spec = replicate.pretraining
+        if spec is None or any(setting in cell.changes for setting in _LENGTH_SETTINGS):
+            continue
+        parts = []
+        if "schedule.epochs" not in experiment.varied:
+            parts.append(pluralize(spec.schedule.epochs, "epoch"))
+        if "data.dataset" not in experiment.varied:
+            parts.append(title_dataset(spec.data.dataset))
+        lengths.setdefault(" on ".join(parts), title_row(experiment, cell))
+    if len(lengths) < 2:
+        return []
+    rows = "; ".join(f"{row}: {length}" for length, row in lengths.items())
+    return [f"Warning: the training lengths differ ({rows}). Use --set epochs=N and --data for a fair comparison."]

@@ -1,0 +1,414 @@
+"""List the cells of an experiment. A cell is one encoder config with one evaluation, and is run once per seed.
+
+`list_rows` returns the rows that the experiment declares. `vary_rows` applies the experiment's `set` and `data` to each
+row, and repeats the row for each combination in the grid.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from harness.config.experiment.definition import (
+    DEFAULT_RECIPE,
+    NO_EVALUATION,
+    CellEntry,
+    Experiment,
+    find_recipe,
+    is_method_file,
+)
+from harness.config.find_files import USUAL_EVALUATIONS, is_file_name, short_name
+from harness.config.settings.layers import Layer, Stated
+from harness.config.settings.names import EVALUATION_PREFIX, VIEWS
+from harness.config.settings.profile import replace_bfloat16
+from harness.config.settings.recipes import read_method_settings
+from harness.config.settings.search import NUMBER_PATTERN, SearchRange
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.specs.method_file import MethodFile
+
+# the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
+UNTRAINED_CELL = "untrained"
+BEST_CELL = "best"  # alias for the cell with the best validation score
+# cell ids appear in file names, in MLflow tags and in addresses such as `table5b:byol`
+_CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
+_RANGE = re.compile(rf"(log|linear):{NUMBER_PATTERN}:{NUMBER_PATTERN}:(\d{{1,4}})")
+MAX_CELLS = 10_000  # a larger sweep is almost certainly a typo
+_EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
+
+
+Combination = dict[str, Any]  # a value for each varied setting
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeclaredCell:
+    """A single cell of a table. An entry with a grid yields one cell per combination of values.
+
+    Evaluation settings have the prefix `evaluate.`.
+
+    Attributes:
+        recipe_where, evaluation_where: the file and line that name the recipe and the evaluation.
+        method: the custom method that changes the recipe, if there is one.
+        changes: the values that the cell declares, at the paper's scale.
+        overrides: the values from the experiment's `set`, `grid` and `data`, which the profile does not scale.
+        preset: the preset of augmentations that the cell or a grid chooses for this row, if any.
+        row: the id that the cell has without the experiment's grid.
+        trial: the 1-based index of the cell's combination; 0 if no grid applies to the cell.
+        combination: the swept values that affect this cell.
+        repeats: for an additional evaluation, the id of the cell with the same encoder and the first evaluation.
+        asked: the pretraining values from the method, the user's files, the cell and the overrides.
+        overruled: the settings of the user's recipe that the cell replaces.
+        unapplied: the settings that have no effect on this cell. `check_effects` fills in these three attributes.
+        left_out: the name and origin of values that are skipped, to find out whether they have an effect.
+        imposed, table_recipe: for a recipe that is added to one of the paper's tables, the settings that are taken from
+            BYOL's cell, and that cell's recipe.
+
+    """
+
+    name: str
+    row: str
+    recipe: str
+    recipe_where: str
+    evaluation_name: str
+    evaluation_where: str
+    method: MethodFile | None = None
+    changes: Layer = field(default_factory=dict)
+    overrides: Layer = field(default_factory=dict)
+    preset: Stated | None = None
+    untrained: bool = False
+    imported: str | None = None
+    seeds: int | None = None
+    trial: int = 0
+    combination: Mapping[str, Any] = field(default_factory=dict)
+    repeats: str = ""
+    asked: Layer = field(default_factory=dict)
+    overruled: tuple[str, ...] = ()
+    unapplied: tuple[str, ...] = ()
+    left_out: frozenset[tuple[str, str]] = frozenset()
+    imposed: tuple[str, ...] = ()
+    table_recipe: str = ""
+
+    @property
+    def main_cell(self) -> str:
+        """Return the id of the cell with the same encoder and the table's first evaluation."""
+        return self.repeats or self.name
+
+    def find_value(self, setting: str) -> Any:
+        """Return the value that the experiment or the cell gives a setting; None if neither does."""
+        stated = self.overrides.get(setting) or self.changes.get(setting)
+        return None if stated is None else stated.value
+
+
+def is_before_training(cell: object) -> bool:
+    """Return whether a cell id is `untrained`, or another evaluation of it such as `untrained.knn`."""
+    return str(cell).partition(".")[0] == UNTRAINED_CELL
+
+
+def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
+    """Yield the declared cells, before `set` and `grid` are applied and before custom rows are added."""
+    entries = [(f"cells[{number}]", entry) for number, entry in enumerate(experiment.cells)]
+    if not experiment.custom_cells:
+        entries += [("methods", CellEntry(id=short_name(one), method=one)) for one in experiment.trained_methods]
+        entries += [("encoders", CellEntry(id=short_name(one), imported=one)) for one in experiment.encoders]
+    first_use: dict[str, str] = {}
+    for key, entry in entries:
+        where = experiment.where(key)
+        _check_entry(entry, len(experiment.seeds), where)
+        for name, combination in _expand_grid(entry, where):
+            if not _CELL_ID.fullmatch(name):
+                raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
+            if name in first_use or name == BEST_CELL or is_before_training(name):
+                first = f"is already used at {first_use[name]}" if name in first_use else "is reserved"
+                remedy = "give each cell its own id" if key.startswith("cells") else "rename a file"
+                raise ConfigError(f"{where}: cell id '{name}' {first}", remedy)
+            first_use[name] = where
+            yield _declare_cell(experiment, replace(entry, id=name), key, combination)
+
+
+def _check_entry(entry: CellEntry, table_seeds: int, where: str) -> None:
+    if entry.seeds is not None and not 1 <= entry.seeds <= table_seeds:
+        raise ConfigError(f"{where}: seeds: must be 1 to {table_seeds}, as in the table, not {entry.seeds}")
+    changes_training = any(not name.startswith(EVALUATION_PREFIX) for name in (*entry.set, *entry.grid))
+    if (entry.untrained or entry.imported) and (changes_training or entry.method):
+        kind = "untrained" if entry.untrained else "imported"
+        raise ConfigError(f"{where}: an {kind} encoder has no settings; name another recipe or imported encoder")
+
+
+def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combination: Mapping[str, Any]) -> DeclaredCell:
+    """Return the cell for one combination of an entry's grid. `key` locates the entry in the experiment file."""
+    recipe = entry.recipe or experiment.recipe
+    if not (recipe or entry.imported):
+        recipe = DEFAULT_RECIPE
+    recipe_key = f"{key}.recipe" if entry.recipe or entry.imported else "recipe"
+    method = None
+    if entry.method and is_method_file(entry.method):
+        method = read_method_settings(Path(entry.method))
+        if fixed := method.fixed.keys() & {*entry.set, *combination} - {*method.unused}:
+            raise experiment.error(f"{key}.set.{min(fixed)}", f"is fixed by {method.file} and cannot be set here")
+    elif entry.method and entry.method != recipe:
+        recipe = find_recipe(entry.method, recipe)
+        recipe_key = f"{key}.method"
+    changes = {}
+    for name, value in entry.set.items():
+        changes[name] = Stated(value, experiment.where(f"{key}.set.{name}"))
+    for name, value in entry.evaluate.items():
+        changes[EVALUATION_PREFIX + name] = Stated(value, experiment.where(f"{key}.evaluate.{name}"))
+    for name, value in combination.items():
+        changes[name] = Stated(value, experiment.where(f"{key}.grid.{name}"))
+    return DeclaredCell(
+        name=entry.id,
+        row=entry.id,
+        recipe=recipe,
+        recipe_where=experiment.where(recipe_key),
+        evaluation_name=entry.evaluation or experiment.evaluations[0],
+        evaluation_where=experiment.where(f"{key}.evaluation" if entry.evaluation else "evaluate"),
+        method=method,
+        changes=changes,
+        preset=changes.get(VIEWS),
+        untrained=entry.untrained,
+        imported=entry.imported,
+        seeds=entry.seeds,
+    )
+
+
+def _expand_grid(entry: CellEntry, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the cell id and the values for every combination of values in a grid.
+
+    In a cell id, `{beta}` stands for the value of the setting whose dotted name ends in `beta`.
+    """
+    evaluation_keys = {EVALUATION_PREFIX + key for key in entry.evaluate}
+    for key, values in entry.grid.items():
+        if not values:
+            raise ConfigError(f"{where}: grid: {key}: has no values")
+        if key in entry.set:
+            raise ConfigError(f"{where}: grid: {key}: is also in `set`")
+        if key in evaluation_keys:
+            raise ConfigError(f"{where}: grid: {key}: is also in `evaluate`")
+    for chosen in itertools.product(*entry.grid.values()):
+        combination = dict(zip(entry.grid, chosen, strict=True))
+        by_short_name = {
+            key.rsplit(".", 1)[-1]: short_name(value) if is_file_name(value) else value
+            for key, value in combination.items()
+        }
+        try:
+            name = entry.id.format(**by_short_name)
+        except (AttributeError, KeyError, IndexError, TypeError, ValueError) as error:
+            raise ConfigError(f"{where}: id '{entry.id}' refers to {error}, which is not in its grid") from None
+        yield name, combination
+
+
+def vary_rows(
+    experiment: Experiment, rows: Sequence[DeclaredCell], find_key: Callable[[DeclaredCell], str]
+) -> list[DeclaredCell]:
+    """Return a cell for each combination and row, followed by the rows that are not varied.
+
+    A cell is not repeated for a setting that does not affect it, such as τ for SimCLR. This is detected by comparing
+    the run keys from `find_key`. Raises ConfigError for a setting that no row accepts.
+    """
+    known = [row.name for row in rows]
+    if unknown := experiment.row_combinations.keys() - known:
+        name = min(unknown)
+        raise experiment.error(f"row_combinations.{name}", unknown_name_message(name, known, "row"))
+    for setting in (*experiment.set, *experiment.varied):
+        reasons = [_explain_lack(row, setting) for row in rows]
+        if all(reasons):
+            raise experiment.error(experiment.find_place(setting), reasons[0])
+
+    cells = []
+    unvaried = []
+    for plain_row in rows:
+        row = apply_fixed_values(experiment, plain_row)
+        combinations = _list_combinations(experiment, row.name)
+        if not any(combinations):
+            unvaried.append(row)
+            continue
+        cells += _repeat_row(experiment, row, combinations, find_key)
+    varied = sorted((cell for cell in cells if cell.trial), key=lambda cell: cell.trial)
+    unaffected = [cell for cell in cells if not cell.trial]
+    return [*varied, *unvaried, *unaffected]
+
+
+def _repeat_row(
+    experiment: Experiment,
+    row: DeclaredCell,
+    combinations: Sequence[Combination],
+    find_key: Callable[[DeclaredCell], str],
+) -> list[DeclaredCell]:
+    """Return one cell per combination, merging combinations that differ only in settings without effect."""
+    keys: dict[str, str] = {}
+
+    def find_key_of(combination: Combination) -> str:
+        if repr(combination) not in keys:
+            keys[repr(combination)] = find_key(_apply_combination(experiment, row, combination))
+        return keys[repr(combination)]
+
+    combinations = [combinations[combinations.index(one)] for one in combinations]  # 1.0 repeats 1
+    effective_values = _keep_effective_values(combinations, experiment.grid, find_key_of)
+    cells: dict[str, DeclaredCell] = {}
+    for trial, (combination, effective) in enumerate(zip(combinations, effective_values, strict=True), 1):
+        name = _name_cell(experiment, row, effective, len(combinations))
+        if name not in cells:
+            cell = _apply_combination(experiment, row, combination)
+            cells[name] = replace(cell, name=name, trial=trial if effective else 0, combination=effective)
+        elif effective == combination or cells[name].combination != effective:
+            place = experiment.find_place(experiment.varied[0])
+            raise experiment.error(place, f"gives the cell {name} twice; list each value once")
+    return list(cells.values())
+
+
+def _keep_effective_values(
+    combinations: Sequence[Combination], grid: Container[str], find_key: Callable[[Combination], str]
+) -> list[Combination]:
+    """Remove the settings that have no effect from each combination.
+
+    Whether a setting has an effect can depend on the other values: the temperature has no effect when β is 0.
+    """
+    kept = [dict(combination) for combination in combinations]
+    for setting in reversed(combinations[0]):
+        peers = defaultdict(list)
+        for place, values in enumerate(kept):
+            others = values | {setting: None} if setting in grid else {}
+            peers[repr(others)].append(place)
+        for places in peers.values():
+            if _has_no_effect(setting, [combinations[place] for place in places], find_key):
+                for place in places:
+                    del kept[place][setting]
+    return kept
+
+
+def _has_no_effect(setting: str, combinations: Sequence[Combination], find_key: Callable[[Combination], str]) -> bool:
+    """Return whether a setting has several values, and replacing them by the first value changes no run key."""
+    first = combinations[0][setting]
+    others = [combination for combination in combinations if combination[setting] != first]
+    try:
+        return bool(others) and all(find_key(one) == find_key(one | {setting: first}) for one in others)
+    except ConfigError:  # paired values may be valid only together; building the cell reports invalid values
+        return False
+
+
+def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combination, count: int) -> str:
+    """Return an id such as `simclr-base_lr0.2`, independent of the other rows and of the order of options."""
+    has_fixed_values = count == 1 and not (experiment.grid or experiment.paired)
+    if has_fixed_values or not combination:  # a stable id, so LaTeX that cites the best trial survives more trials
+        return row.name
+    ends = Counter(setting.rpartition(".")[2] for setting in experiment.varied)
+    parts = []
+    for setting, value in sorted(combination.items()):
+        end = setting.rpartition(".")[2]
+        label = end if ends[end] == 1 else setting
+        parts.append(label + short_name(value))
+    # cells of the sweep's base recipe are named by their values only
+    is_own_recipe = row.name == short_name(experiment.recipe) and row.recipe == experiment.recipe and not row.method
+    return "-".join(parts if is_own_recipe else [row.name, *parts])
+
+
+def repeat_evaluations(experiment: Experiment, cells: Sequence[DeclaredCell]) -> list[DeclaredCell]:
+    """Copy the cells that use the first evaluation for each additional evaluation, as in `byol.knn`."""
+    first, *further = experiment.evaluations
+    stems = list(map(short_name, further))
+    kinds = {file: kind for kind, file in USUAL_EVALUATIONS.items() if kind not in stems}
+    repeated = []
+    for evaluation, cell in itertools.product(further, cells):
+        if cell.evaluation_name == first:
+            name = f"{cell.name}.{kinds.get(evaluation, short_name(evaluation))}"
+            repeated.append(replace(cell, name=name, evaluation_name=evaluation, repeats=cell.name))
+    return repeated
+
+
+def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: Mapping[str, Any]) -> DeclaredCell:
+    overrides = {}
+    for name, value in combination.items():
+        overrides[name] = Stated(value, experiment.where(experiment.find_place(name)))
+    return _apply_overrides(replace(row, preset=overrides.get(VIEWS, row.preset)), overrides)
+
+
+def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
+    """Apply the experiment's `set` and datasets to a cell. `data` does not replace a cell's evaluation dataset."""
+    overrides = {}
+    if experiment.data:
+        if "data.dataset" in (*experiment.set, *experiment.varied):
+            raise experiment.error("data", "data.dataset is also set; name the dataset once")
+        overrides["data.dataset"] = Stated(experiment.data, experiment.where("data"))
+    if experiment.evaluate_on:
+        overrides[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
+    elif experiment.data and _EVALUATION_DATASET not in cell.changes:
+        overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
+    for name, value in replace_bfloat16(experiment.set, experiment.precision).items():
+        overrides[name] = Stated(value, experiment.where(f"set.{name}"))
+    if VIEWS in overrides:
+        cell = replace(cell, preset=None)
+    return _apply_overrides(cell, overrides)
+
+
+def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
+    """Apply the overrides that are relevant to this cell."""
+    fitting = {}
+    for name, stated in overrides.items():
+        # an imported encoder is not trained on the dataset, but it is evaluated on it
+        if name == "data.dataset" or not _explain_lack(cell, name):
+            fitting[name] = stated._replace(is_literal=True)
+    return replace(cell, overrides=cell.overrides | fitting)
+
+
+def _explain_lack(cell: DeclaredCell, setting: str) -> str:
+    """Return why a cell has no run to which a setting could apply, or an empty string."""
+    if setting.startswith(EVALUATION_PREFIX):
+        return f"evaluation '{NO_EVALUATION}' has no settings" if cell.evaluation_name == NO_EVALUATION else ""
+    if cell.imported:
+        return f"imported encoders are not trained; evaluation settings start with `{EVALUATION_PREFIX}`"
+    return ""
+
+
+def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
+    """Return the product of `grid` with the `paired` values and the row's `row_combinations`."""
+    if twice := experiment.paired.keys() & experiment.grid.keys():
+        raise experiment.error(f"paired.{min(twice)}", "is also in grid; name it once")
+    if twice := experiment.set.keys() & experiment.varied:
+        raise experiment.error(f"set.{min(twice)}", "is also swept; either set it or sweep it")
+    grid = {name: _parse_values(values, experiment, f"grid.{name}") for name, values in experiment.grid.items()}
+
+    listed = [*_list_paired(experiment), *experiment.row_combinations.get(row, ())]
+    if not listed:
+        listed = [{}]
+    if any(one.keys() != listed[0].keys() or one.keys() & grid.keys() for one in listed):
+        raise experiment.error(f"row_combinations.{row}", "must all have the settings of `paired`, and none of `grid`")
+    if len(listed) * math.prod(map(len, grid.values())) > MAX_CELLS:
+        raise experiment.error("grid", f"has more than {MAX_CELLS} combinations; leave out some values")
+
+    combinations = []
+    for values in itertools.product(*grid.values()):
+        of_grid = dict(zip(grid, values, strict=True))
+        combinations += [replace_bfloat16(of_grid | one, experiment.precision) for one in listed]
+    return combinations
+
+
+def _list_paired(experiment: Experiment) -> list[Combination]:
+    """Zip the values of the paired settings into combinations."""
+    paired = {name: _parse_values(values, experiment, f"paired.{name}") for name, values in experiment.paired.items()}
+    if len({len(values) for values in paired.values()}) > 1:
+        counts = ", ".join(f"{len(values)} of {setting}" for setting, values in paired.items())
+        raise experiment.error("paired", f"needs the same number of values for each setting, not {counts}")
+    return [dict(zip(paired, values, strict=True)) for values in zip(*paired.values(), strict=True)]
+
+
+def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequence[Any]:
+    """Return the listed values, or expand a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
+    if isinstance(declared, list) and declared:
+        return declared
+    match = _RANGE.fullmatch(declared) if isinstance(declared, str) else None
+    if match is not None:
+        low = float(match[2])
+        high = float(match[3])
+        count = int(match[4])
+        is_linear = match[1] == "linear" and math.isfinite(high - low)
+        if count > 1 and (is_linear or (min(low, high) > 0 and 0 < high / low < math.inf)):
+            return [SearchRange(match[1], low, high).pick_value(step / (count - 1)) for step in range(count)]
+    raise experiment.error(
+        key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {declared!r}"
+    )

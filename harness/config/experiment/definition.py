@@ -1,0 +1,735 @@
+"""Define `Experiment`, which declares the runs of a table. Built-in tables, sweeps and searches all use it."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import asdict, dataclass, field, fields, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal
+
+import yaml
+
+from harness.config.experiment.display import Display
+from harness.config.experiment.saved_state import Setup, hash_settings, read_state
+from harness.config.find_files import (
+    EXPERIMENT_FILE,
+    USUAL_RECIPES,
+    check_encoder_word,
+    check_images_word,
+    experiment_file_names,
+    folder_for_kind,
+    is_file_name,
+    map_values,
+    read_experiment_file,
+    read_user_file,
+    short_name,
+)
+from harness.config.find_methods import BUILT_IN_METHODS, list_methods, resolve_short_names
+from harness.config.settings.layers import DATASET, Stated, make_layer, spell_out
+from harness.config.settings.names import EVALUATION_PREFIX, NameResolver, Scope
+from harness.config.settings.search import SearchConfig, list_trials
+from harness.config.site_settings import experiments_folder
+from harness.config.yaml_document import YamlDocument, find_nearest_key
+from harness.core.errors import ConfigError
+from harness.core.files import (
+    read_file,
+    shared_path_exists,
+)
+from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.core.paths import display_path
+from harness.core.text import escape_controls
+from harness.specs.bounds import NonNegativeInt
+from harness.specs.datasets import DatasetFacts, remember_datasets
+from harness.specs.pretraining_checks import ENCODER_NAMES
+
+NO_EVALUATION = "none"
+CUSTOM_DATA_EVALUATION = "logistic_probe"
+DEFAULT_EVALUATION = "linear_imagenet"
+DEFAULT_RECIPE = USUAL_RECIPES["byol"]
+DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
+# written to the file of an experiment in which options have replaced values of its cells, which is otherwise refused
+OVERRIDES_CELLS = "overrides_cells"
+ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
+FINAL_SUFFIX = ".best"  # follows the name of a search in the name of its final table
+# maps a recipe's path to {encoder reference: name of the imported encoder}
+Imports = dict[str, dict[str, str]]
+MAX_SEEDS = 1000  # more is almost certainly a typo
+MAX_TRIALS = 1000  # likewise
+MAX_NAME_LENGTH = 100
+_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
+
+
+@dataclass(frozen=True, kw_only=True)
+class CellEntry:
+    """An entry under `cells:` in a table's file; with a `grid`, it defines a cell for each combination of values.
+
+    Attributes:
+        set: new values for settings of the recipe, by dotted key.
+        grid: a list of values for each dotted key; a key that begins with `evaluate.` changes the evaluation.
+        evaluate: new values for settings of the evaluation, by dotted key.
+        evaluation: overrides the table's evaluation; `none` if the cell only shows training metrics.
+        untrained: whether to evaluate the recipe's encoder with its initial weights, without training it.
+        imported: a trained encoder, which is evaluated instead of training the recipe.
+        seeds: the number of seeds to use, starting with the table's first seed; None for all seeds.
+        method: `byol`, `simclr`, or the Python file of a custom method, which changes the recipe.
+
+    """
+
+    id: str
+    set: dict[str, Any] = field(default_factory=dict)
+    grid: dict[str, tuple[Any, ...]] = field(default_factory=dict)
+    evaluate: dict[str, Any] = field(default_factory=dict)
+    evaluation: str | None = None
+    recipe: str | None = None
+    untrained: bool = False
+    imported: str | None = None
+    seeds: int | None = None
+    method: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Origin:
+    """Where an experiment came from. Its file does not contain this.
+
+    Attributes:
+        places: the file and line, or the option, that each dotted key comes from.
+        files: the paths of the user's files that declare the experiment.
+        was_saved: whether the experiment was loaded by name from the saved experiments.
+        imports: the encoders that the user's recipes name, once they have been imported.
+        words: what the user has called each setting, such as `tau` for `objective.tau_base`.
+        command: a hash of the target and the options that define the experiment.
+        default_name: the name that the command gives its experiment; empty if the user has named the experiment.
+        has_chosen_seeds: whether the command states the number of seeds.
+        setups: how a saved experiment has run with each profile; the most recent is last.
+
+    """
+
+    places: dict[str, str] = field(default_factory=dict)
+    files: tuple[str, ...] = ()
+    was_saved: bool = False
+    imports: Imports = field(default_factory=dict)
+    words: dict[str, str] = field(default_factory=dict)
+    command: str = ""
+    default_name: str = ""
+    has_chosen_seeds: bool = False
+    setups: dict[str, Setup] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Experiment:
+    """Declares the runs of an experiment. Its YAML file has these keys, those of `Display`, and maybe `extends:`.
+
+    The rows come from `cells`, `methods` and `encoders`. `set`, `data`, `grid` and `paired` apply to every row that has
+    the given settings. Evaluation settings have the prefix `evaluate.`.
+
+    Attributes:
+        name: the name used in commands and output files; defaults to the file name.
+        table: the id of the paper's table whose layout and numbers apply.
+        recipe, evaluate: a name in experiments/recipes or experiments/evaluations, or a path. `evaluate` may also be
+            `none` or a list. The first evaluation is used for model selection, and the others add columns.
+        seeds: a list of seeds. A file may give the number of seeds instead.
+        seeds_of: with `encoder`, each seed is a new pretraining run, evaluated with seed 0. With `evaluation`, each
+            seed is a new evaluation of the pretraining run with seed 0.
+        cells: rows with individual settings. The values are at the paper's scale, and profiles scale them down.
+        methods: `byol`, `simclr`, recipes, or Python files of custom methods, which change `recipe`.
+        encoders: trained encoders, which are only evaluated.
+        data, evaluate_on: a dataset for training and evaluation, and one for the evaluation only.
+        grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
+        paired: lists or ranges of equal length, which are zipped rather than crossed.
+        row_combinations: additional combinations for individual rows, by row id. They are appended to `paired`.
+        values: `profile` lets the profile scale down recipes and cells; `recipe` uses them unchanged.
+        search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
+        snapshot_every: the number of epochs between two snapshots of each pretraining run's encoder; 0 for none.
+        custom_cells: maps the BYOL cells that are copied for `methods` and `encoders` to their new ids, cheapest first.
+            A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
+        custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
+        custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
+        seed_count: the number of seeds to run; for a search, of its final table. None for the default.
+        precision: what replaces bfloat16 unless HARNESS_PRECISION is set. Like `seed_count`, it is not in the file.
+        display, origin: how the results are shown, and where the experiment came from.
+
+    """
+
+    name: str = ""
+    table: str = ""
+    recipe: str = ""
+    evaluate: str | tuple[str, ...] = DEFAULT_EVALUATION
+    seeds: tuple[int, ...] = (0,)
+    seeds_of: Literal["encoder", "evaluation"] = "encoder"
+    cells: tuple[CellEntry, ...] = ()
+    methods: tuple[str, ...] = ()
+    encoders: tuple[str, ...] = ()
+    data: str | None = None
+    evaluate_on: str | None = None
+    set: dict[str, Any] = field(default_factory=dict)
+    grid: dict[str, Any] = field(default_factory=dict)
+    paired: dict[str, Any] = field(default_factory=dict)
+    row_combinations: dict[str, tuple[dict[str, Any], ...]] = field(default_factory=dict)
+    values: Literal["profile", "recipe"] = "profile"
+    search: SearchConfig | None = None
+    snapshot_every: NonNegativeInt | None = None
+    custom_cells: dict[str, str] = field(default_factory=dict)
+    custom_needs_method: bool = False
+    custom_fixed: tuple[str, ...] = ()
+    seed_count: int | None = field(default=None, compare=False)
+    precision: str = field(default="bfloat16", compare=False)
+    display: Display = field(default_factory=Display)
+    origin: Origin = field(default_factory=Origin, compare=False, repr=False)
+
+    @property
+    def id(self) -> str:
+        """Return the name used in CSV files and LaTeX: `5b` for `table5b`."""
+        return self.name.removeprefix("table")
+
+    @property
+    def is_packaged(self) -> bool:
+        """Return whether this is an unmodified built-in table, which need not be saved."""
+        return self.name == f"table{self.table}"
+
+    @property
+    def has_runs(self) -> bool:
+        return bool(self.recipe or self.cells or self.methods or self.encoders)
+
+    @property
+    def only_evaluates(self) -> bool:
+        """Return whether all rows come from `encoders`."""
+        return bool(self.encoders) and not (self.cells or self.trained_methods)
+
+    @property
+    def evaluations(self) -> tuple[str, ...]:
+        return (self.evaluate,) if isinstance(self.evaluate, str) else self.evaluate
+
+    @property
+    def varied(self) -> tuple[str, ...]:
+        """Return the settings that have several values."""
+        settings = [*self.grid, *self.paired]
+        for combinations in self.row_combinations.values():
+            for combination in combinations:
+                settings += combination
+        if self.search:
+            settings += self.search.over
+        return tuple(dict.fromkeys(settings))
+
+    @property
+    def trained_methods(self) -> tuple[str, ...]:
+        """Return the methods that get a row, including `recipe` if no cell or method builds on it."""
+        recipes = [find_recipe(method, self.recipe) for method in self.methods]
+        if not self.recipe or self.cells or self.recipe in recipes or any(map(is_method_file, recipes)):
+            return self.methods
+        return (self.recipe, *self.methods)
+
+    @property
+    def recipe_files(self) -> list[str]:
+        """Return the paths of the user's recipes that the rows name."""
+        named = [self.recipe, *self.methods]
+        for cell in self.cells:
+            named += [cell.recipe or "", cell.method or ""]
+        return [name for name in dict.fromkeys(named) if is_file_name(name) and not is_method_file(name)]
+
+    @property
+    def has_protocol(self) -> bool:
+        """Return whether the rows reproduce published results, so that every deviation must be marked."""
+        is_unchanged = not (self.trained_methods or self.set or self.data or self.evaluate_on)
+        return bool(self.cells or self.display.published or is_unchanged) and not self.varied
+
+    def as_sweep(self) -> Experiment:
+        """Convert a search to a sweep over its trials. Return any other experiment unchanged."""
+        if self.search is None:
+            return self
+        trials = list_trials(self.search)
+        paired = {}
+        for setting in self.search.over:
+            paired[setting] = [trial[setting] for trial in trials]
+        origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
+        pointer = f"The test result of each method's best trial is in the table {self.name}{FINAL_SUFFIX}."
+        # the other evaluations are run only for the best trials
+        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired, seed_count=None)
+        sweep = sweep.with_display(test="none", legend=(*self.display.legend, pointer))
+        return sweep.with_origin(places=self.origin.places | origins, has_chosen_seeds=False)
+
+    def with_setup(self, profile: str) -> Experiment:
+        """Return a saved experiment with the precision, seeds and caption that it had with a profile.
+
+        With a new profile, it keeps only the seeds that were added to it.
+        """
+        setups = self.origin.setups
+        if not setups:
+            return self
+        setup = setups.get(profile) or list(setups.values())[-1]
+        if profile not in setups and self.values != "recipe":
+            declared = self.search.seeds if self.search else len(self.seeds)
+            added = setup.seed_count if setup.seed_count > declared else None
+            return replace(self, seed_count=self.seed_count or added)
+        recalled = replace(self, precision=setup.precision, seed_count=self.seed_count or setup.seed_count)
+        return recalled if "caption" in self.origin.places else recalled.with_display(caption=setup.caption)
+
+    def replace_captions(self, caption: str) -> Experiment:
+        """Return an experiment that has this caption with the profiles that it has run with, and otherwise none."""
+        setups = {profile: replace(setup, caption=caption) for profile, setup in self.origin.setups.items()}
+        places = {key: place for key, place in self.origin.places.items() if key != "caption"}
+        return self.with_display(caption="").with_origin(setups=setups, places=places)
+
+    def with_display(self, **changes: Any) -> Experiment:
+        return replace(self, display=replace(self.display, **changes))
+
+    def with_origin(self, **changes: Any) -> Experiment:
+        return replace(self, origin=replace(self.origin, **changes))
+
+    def list_keys(self) -> dict[str, Any]:
+        """Return the value of every key that the experiment's file may have."""
+        names = [one.name for one in fields(self) if one.compare and one.name != "display"]
+        return {name: getattr(self, name) for name in names} | vars(self.display)
+
+    def with_keys(self, values: Mapping[str, Any]) -> Experiment:
+        shown = {key: value for key, value in values.items() if key in vars(self.display)}
+        return replace(self.with_display(**shown), **{key: values[key] for key in values.keys() - shown})
+
+    def map_keys(self, convert: Callable[[dict[str, Any]], Mapping[str, Any]]) -> Experiment:
+        """Apply a function to the keys of the experiment's file, given as plain data."""
+        data = asdict(self)
+        plain = data | data["display"]
+        return self.with_keys(_parse_keys(convert({key: plain[key] for key in self.list_keys()})))
+
+    def select_seeds(self, count: int | None) -> tuple[int, ...]:
+        """Return the first `count` seeds, continuing after the largest seed if there are too few."""
+        if count is None:
+            return self.seeds
+        if not (isinstance(count, int) and 1 <= count <= MAX_SEEDS):
+            raise ConfigError(f"SEEDS={count}: must be 1 to {MAX_SEEDS}")
+        return (*self.seeds, *range(max(self.seeds) + 1, max(self.seeds) + count))[:count]
+
+    def where(self, key: str) -> str:
+        """Return the origin (file and line, or option) of a dotted key or of its nearest enclosing section."""
+        return self.origin.places.get(find_nearest_key(key, self.origin.places), self.name)
+
+    def spell(self, setting: str) -> str:
+        """Return a setting's name as the user wrote it."""
+        return self.origin.words.get(setting, setting)
+
+    def find_place(self, setting: str) -> str:
+        """Return the dotted key under which the experiment has a setting, such as `grid.objective.beta`."""
+        for section in ("set", "grid", "paired"):
+            if setting in getattr(self, section):
+                return f"{section}.{setting}"
+        if self.search and setting in self.search.over:
+            return f"search.over.{setting}"
+        return "row_combinations"
+
+    def error(self, key: str, problem: str) -> ConfigError:
+        where = self.where(key)
+        named = key.partition(".")[2] if where.startswith("--") else key  # the option already names the section
+        return ConfigError(": ".join(filter(None, (where, named, problem))))
+
+    def extend(self, changes: Mapping[str, Any], origins: Mapping[str, str]) -> Experiment:
+        """Merge the keys of a file into the experiment: append rows and notes, and update mappings.
+
+        A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
+        A caption is not inherited by other runs than those that it describes.
+        """
+        located = self.with_origin(places={**self.origin.places, **origins})  # so that errors name the changed lines
+        known = self.list_keys()
+        for key in changes:
+            if key not in known:
+                raise located.error(str(key), unknown_name_message(key, ["extends", *known]))
+
+        changes = dict(changes)
+        if type(changes.get("seeds")) is int:
+            changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
+        match changes.get("evaluate"):
+            case [only]:  # normalise, so that equal experiments compare equal
+                changes["evaluate"] = only
+        kept = self._without_settings(_list_settings(changes))
+        search = changes.get("search")
+        if kept.search and isinstance(search, dict):
+            over = search.get("over", {})
+            changes["search"] = asdict(kept.search) | search
+            if isinstance(over, dict):
+                changes["search"]["over"] = kept.search.over | over
+        try:
+            parsed = _parse_keys(changes)
+        except StructureError as error:
+            raise located.error(error.key, error.problem) from None
+
+        earlier = kept.list_keys()
+        merged = kept.with_keys({key: _merge_values(key, earlier[key], parsed[key]) for key in changes})
+        merged = merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
+        may_inherit = "caption" not in changes and (self.display.caption or self.origin.setups)
+        if may_inherit and hash_settings(merged.list_keys()) != hash_settings(known):
+            return merged.replace_captions("")
+        return merged
+
+    def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
+        """Return the experiment without the settings that now belong to other sections, such as `grid`."""
+
+        def keep(section: str, values: Mapping[str, Any]) -> dict[str, Any]:
+            return {name: value for name, value in values.items() if sections.get(name, section) == section}
+
+        search = self.search
+        if search is not None:
+            over = keep("search", search.over)
+            search = replace(search, over=over) if over else None
+        by_row = {}
+        for row, combinations in self.row_combinations.items():
+            kept = tuple(keep("", combination) for combination in combinations)
+            if any(kept):
+                by_row[row] = kept
+        return replace(
+            self,
+            set=keep("set", self.set),
+            grid=keep("grid", self.grid),
+            paired=keep("paired", self.paired),
+            row_combinations=by_row,
+            search=search,
+        )
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the content of the experiment's file, omitting defaults and values inherited from its table."""
+        base = find_base(self) or Experiment()
+        data: dict[str, Any] = {"extends": base.name} if base.name else {}
+        data |= _list_changed(replace(self, cells=base.cells).list_keys(), base.list_keys())
+        if further_cells := self.cells[len(base.cells) :]:
+            data["cells"] = [_list_changed(vars(cell), vars(CellEntry(id=""))) for cell in further_cells]
+        if any(_find_overridden(self, cell) for cell in further_cells):
+            data[OVERRIDES_CELLS] = True
+        return dict(json.loads(json.dumps(data, default=asdict)))
+
+
+def _find_overridden(experiment: Experiment, cell: CellEntry) -> tuple[str, str] | None:
+    """Return a setting of a cell that the experiment gives another value in all cells, and the key of that value."""
+    of_all = {name: Stated(None, experiment.find_place(name)) for name in experiment.varied}
+    of_all |= {name: Stated(value, f"set.{name}") for name, value in experiment.set.items()}
+    for key, name in (("data", DATASET), ("evaluate_on", EVALUATION_PREFIX + DATASET)):
+        if dataset := getattr(experiment, key):
+            of_all[name] = Stated(dataset, key)
+    of_evaluation = {EVALUATION_PREFIX + name: value for name, value in cell.evaluate.items()}
+    own = spell_out(make_layer(cell.set | cell.grid | of_evaluation, ""))
+    for name, one in spell_out(of_all).items():
+        if name in own and (one.value is None or one.value != own[name].value):
+            return name, one.where
+    return None
+
+
+def _refuse_overridden_cells(experiment: Experiment, first: int) -> None:
+    """Raise ConfigError if a value of a cell, from the index `first` on, would never be used."""
+    for number, cell in enumerate(experiment.cells[first:], first):
+        if overridden := _find_overridden(experiment, cell):
+            name, key = overridden
+            problem = (
+                f"{name} of the cell '{cell.id}' is replaced by `{key.partition('.')[0]}` at {experiment.where(key)}"
+            )
+            remedy = "remove one of them; a value that cells may change belongs in the recipe"
+            raise ConfigError(f"{experiment.where(f'cells[{number}]')}: {problem}", remedy)
+
+
+def _parse_keys(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the keys of a file to the types of `Experiment` and `Display`."""
+    shown = {key: value for key, value in data.items() if key in vars(Display())}
+    experiment = from_dict(Experiment, {key: value for key, value in data.items() if key not in shown})
+    return replace(experiment, display=from_dict(Display, shown)).list_keys()
+
+
+def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
+    """Map each setting in a file to its section, such as `set` or `grid`. Types are validated later."""
+    sections = {section: changes.get(section) for section in ("set", "grid", "paired")}
+    if isinstance(search := changes.get("search"), dict):
+        sections["search"] = search.get("over")
+    found: dict[str, str] = {}
+    for section, values in sections.items():
+        if isinstance(values, dict):
+            found |= dict.fromkeys(values, section)
+    return found
+
+
+def _list_changed(values: Mapping[str, Any], usual: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in values.items() if value != usual[key]}
+
+
+def _merge_values(key: str, old: Any, new: Any) -> Any:
+    """Merge a file's value for a key with the value in the experiment that the file extends."""
+    if isinstance(new, dict):
+        return old | new
+    if key in ("methods", "encoders"):
+        replacing = {short_name(row): row for row in new}
+        rows = [replacing.get(short_name(row), row) for row in old]
+        return tuple(dict.fromkeys((*rows, *new)))
+    if key in ("cells", "metrics", "legend", "notes"):
+        added = [item for item in new if item not in old]
+        return (*old, *added)
+    return new
+
+
+def _renumber_cells(origins: Mapping[str, str], earlier_cells: int) -> dict[str, str]:
+    """Shift the cell indices in a file's origins by the number of inherited cells."""
+    renumbered = {}
+    for key, where in origins.items():
+        if match := re.fullmatch(r"cells\[(\d+)(.*)", key, re.DOTALL):
+            number, rest = match.groups()
+            renumbered[f"cells[{earlier_cells + int(number)}{rest}"] = where
+        else:
+            renumbered[key] = where
+    return renumbered
+
+
+def format_yaml(data: Mapping[str, Any]) -> str:
+    return yaml.safe_dump(data, sort_keys=False, default_flow_style=False, width=120, allow_unicode=True)
+
+
+def check_experiment(experiment: Experiment) -> None:
+    """Raise ConfigError if keys contradict each other; settings are checked when the runs are derived."""
+    seeds = experiment.seeds
+    if not 1 <= len(seeds) <= MAX_SEEDS or len(set(seeds)) < len(seeds) or min(seeds) < 0:
+        raise experiment.error("seeds", "must list one or more distinct whole numbers, each at least 0")
+    if not experiment.has_runs:
+        raise experiment.error("", "is not an experiment; add `recipe`, `methods`, `encoders`, `cells` or `extends`")
+    if (experiment.table or experiment.custom_cells) and not experiment.cells:
+        raise experiment.error("cells", "must declare at least one cell")
+    _check_evaluations(experiment)
+    _check_search(experiment)
+    if experiment.display.published and not experiment.display.source:
+        raise experiment.error("published", "needs `source`, the publication that reports these numbers")
+    _check_texts(experiment)
+
+
+def _check_evaluations(experiment: Experiment) -> None:
+    names = [short_name(one) for one in experiment.evaluations]
+    if not names or len(set(names)) < len(names) or (len(names) > 1 and NO_EVALUATION in experiment.evaluations):
+        raise experiment.error("evaluate", f"must be {NO_EVALUATION}, or one or more distinct evaluations")
+    if NO_EVALUATION in experiment.evaluations and (experiment.search or experiment.encoders or experiment.evaluate_on):
+        problem = f"{NO_EVALUATION} cannot be combined with a search, imported encoders or --evaluate-on"
+        raise experiment.error("evaluate", f"{problem}; name an evaluation")
+
+
+def _check_search(experiment: Experiment) -> None:
+    if experiment.search is None:
+        return
+    for key in ("grid", "paired", "row_combinations"):
+        if getattr(experiment, key):
+            raise experiment.error(key, "cannot be combined with a search; pass these values with --over too")
+    if not 1 <= experiment.search.trials <= MAX_TRIALS:
+        where = experiment.where("search.trials")
+        raise ConfigError(f"{where}: a search has 1 to {MAX_TRIALS} trials, not {experiment.search.trials}")
+
+
+def _check_texts(experiment: Experiment) -> None:
+    texts = experiment.display.texts
+    texts["source"] = experiment.display.source
+    texts["notes"] = " ".join(experiment.display.notes)
+    texts["methods"] = " ".join(experiment.methods)
+    for key, text in texts.items():
+        if escape_controls(text) != text or "\n" in text:
+            raise experiment.error(key, "must be one line without control characters")
+
+
+def check_experiment_name(experiment: Experiment) -> None:
+    """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
+    name = experiment.name
+    if name.endswith(FINAL_SUFFIX):
+        raise experiment.error("name", f"only the final table of a search ends in {FINAL_SUFFIX}; choose another name")
+    if not is_valid_name(name):
+        raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
+    if is_reserved_name(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
+        raise experiment.error(
+            "name", f"'{name}' is the name of a table, figure, method or recipe; choose another name"
+        )
+
+
+def is_valid_name(name: str) -> bool:
+    return bool(_NAME.fullmatch(name)) and not is_file_name(name)
+
+
+def is_reserved_name(name: str) -> bool:
+    if name in list_methods() or name.isdigit() or name.partition("-")[0] in table_ids():
+        return True
+    return name.startswith(("table", "figure")) or name in ("results", "findings", *experiment_file_names("recipes"))
+
+
+def is_method_file(reference: str) -> bool:
+    return reference.endswith(".py")
+
+
+def is_recipe(method: str) -> bool:
+    """Return whether an entry of `methods` names a single recipe, and neither a built-in method nor a Python file."""
+    return method not in BUILT_IN_METHODS and not is_method_file(method)
+
+
+def find_recipe(method: str, like: str) -> str:
+    """Return the recipe of a built-in method that corresponds to `like`. Return any other method unchanged."""
+    if method not in BUILT_IN_METHODS:
+        return method
+    matching = f"{method}_{like.partition('_')[2]}"
+    if matching in experiment_file_names("recipes"):
+        return matching
+    return USUAL_RECIPES[method]
+
+
+def describe_scope(experiments: Iterable[Experiment]) -> Scope:
+    """Return the recipes, methods and evaluations against which setting names are resolved."""
+    recipes = {}
+    evaluations: dict[str, str] = {}
+    overrides: list[tuple[str, Any]] = []
+    for one in experiments:
+        entries = [*one.cells, *(CellEntry(id="", method=method) for method in one.trained_methods)]
+        for entry in entries:
+            recipe = entry.recipe or one.recipe or DEFAULT_RECIPE
+            recipes[find_recipe(entry.method or recipe, recipe)] = one.where("recipe" if one.recipe else "methods")
+            overrides += [*entry.set.items(), *entry.grid.items()]
+        named = [*one.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
+        if (one.data or one.evaluate_on or one.only_evaluates) and "evaluate" not in one.origin.places:
+            named.append(CUSTOM_DATA_EVALUATION)
+        evaluations |= {name: one.where("evaluate") for name in named if name != NO_EVALUATION}
+        overrides += [*one.set.items(), *one.grid.items(), *one.paired.items()]
+    return Scope(recipes, evaluations, overrides)
+
+
+def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
+    """Read the file of an experiment. `extending` is the chain of files that extend it, used to detect cycles."""
+    document = read_experiment_file("tables", str(path))
+    data = dict(document.data)
+    parent = data.pop("extends", None)
+    overrides_cells = data.pop(OVERRIDES_CELLS, False)
+    if parent is None:
+        base = Experiment()
+    elif not is_file_name(parent):
+        base = read_table(str(parent).removeprefix("table"), document.where("extends"))
+    elif Path(parent) in extending:
+        raise document.error("extends", "the experiment would extend itself")
+    else:
+        base = read_experiment(Path(parent), [*extending, document.path])
+
+    data = resolve_short_names(data)
+    origins = _list_origins(document)
+    resolver = NameResolver(describe_scope([base.extend(data, origins)]), origins)
+    data = resolver.resolve_experiment(data, base.varied)
+
+    is_saved = path.parent.parent == experiments_folder()
+    if not is_saved:  # a saved experiment already refers to encoders and datasets by name
+        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
+    stem = short_name(path)
+    default_name = f"my-{stem}" if is_reserved_name(stem) else stem
+    experiment = base.extend({"name": default_name, **data}, resolver.origins)
+    experiment = experiment.with_origin(words=base.origin.words | resolver.words)
+    check_experiment(experiment)
+    check_experiment_name(experiment)
+    if overrides_cells is not True:
+        _refuse_overridden_cells(experiment, len(base.cells))
+    if is_saved:
+        return experiment
+    return experiment.with_origin(files=(*base.origin.files, str(document.path)))
+
+
+def locate_input(document: YamlDocument, key: str, word: str) -> str:
+    """Return an unambiguous path if `word` is a file or folder next to the YAML file, and otherwise `word`."""
+    file = document.path.parent / word
+    if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
+        return word
+    full_keys = [name for name in document.lines if name.endswith(key)]
+    where = document.where(full_keys[0] if full_keys else "")
+    if key in ("data", "evaluate_on"):
+        check_images_word(word, document.path.parent, where)
+    else:
+        check_encoder_word(word, document.path.parent, where)
+    spelled = display_path(file)
+    is_clear = "/" in spelled or ("." in spelled and file.is_file())
+    return spelled if is_clear else f"./{spelled}"
+
+
+def read_table(table: str, where: str | None = None) -> Experiment:
+    """Read a built-in table from experiments/tables. `where` is the origin of the name, for error messages."""
+    document = read_experiment_file("tables", f"table{table}", where)
+    experiment = Experiment(name=f"table{table}").extend(document.data, _list_origins(document))
+    check_experiment(experiment)
+    if experiment.table != table:
+        raise document.error("table", f"must be {table} in this file, not '{experiment.table}'")
+    return experiment
+
+
+def _list_origins(document: YamlDocument) -> dict[str, str]:
+    file = display_path(document.path)
+    return {key: f"{file}:{line}" for key, line in document.lines.items()}
+
+
+def find_base(experiment: Experiment) -> Experiment | None:
+    """Return the built-in table whose cells, recipe and evaluation an experiment keeps, or None."""
+    if not experiment.table:
+        return None
+    if experiment.is_packaged:
+        return experiment
+    base = read_table(experiment.table, experiment.where("table"))
+    has_its_cells = experiment.cells[: len(base.cells)] == base.cells
+    if has_its_cells and experiment.recipe == base.recipe and experiment.evaluations == base.evaluations:
+        return base
+    return None
+
+
+def find_experiment(name: str) -> Experiment:
+    """Return a saved experiment or a built-in table, by name or id."""
+    return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
+
+
+def find_saved_file(name: str) -> Path | None:
+    """Return the file that defines a saved experiment; None if there is no such experiment."""
+    file = experiments_folder() / name / EXPERIMENT_FILE
+    return file if shared_path_exists(file.parent) and shared_path_exists(file) else None
+
+
+def read_saved(name: str) -> Experiment | None:
+    """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
+    if not (_NAME.fullmatch(name) and (file := find_saved_file(name))):
+        return None
+    remember_datasets(read_saved_datasets(name))
+    try:
+        experiment = replace(read_experiment(file), name=name)
+    except ConfigError as error:
+        raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
+    state = read_state(name)
+    recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
+    is_edited = state.settings != hash_settings(read_user_file(str(file)).data)
+    if state.setups and (is_edited or experiment.display.caption):  # only the user writes a caption into this file
+        return recalled.replace_captions(experiment.display.caption)
+    return recalled
+
+
+def recall_command(experiment: Experiment) -> Experiment:
+    """Return a saved experiment with the hash of the command that created it, and with that command's words."""
+    state = read_state(experiment.name)
+    return experiment.with_origin(command=state.command, words=experiment.origin.words | state.words)
+
+
+def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
+    """Return the properties of the custom datasets with which an experiment was saved."""
+    file = experiments_folder() / name / DATASETS_FILE
+    if not shared_path_exists(file):
+        return {}
+    try:
+        return from_dict(dict[str, DatasetFacts], json.loads(read_file(file)))
+    except ValueError as error:
+        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it; the next run writes it") from None
+
+
+def saved_names() -> list[str]:
+    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
+
+
+def name_owner(table: str) -> str:
+    """Return the name of the experiment that a table belongs to, which differs only for a search's final table."""
+    return table.removesuffix(FINAL_SUFFIX)
+
+
+def table_ids() -> list[str]:
+    """Return the ids of all declared tables in the paper's order, such as `5b` for table5b.yaml."""
+    return list_table_files(folder_for_kind("tables"))
+
+
+def list_table_files(folder: Path) -> list[str]:
+    """Return the id of each file table<ID>.yaml in a folder, in the paper's order."""
+    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=_table_sort_key)
+
+
+def _table_sort_key(table: str) -> tuple[bool, list[tuple[int, str]]]:
+    """Return a sort key that puts 5b before 14a, and tables that do not start with a number last."""
+    parts = [(int(part), "") if part.isdigit() else (0, part) for part in re.findall(r"\d+|\D+", table)]
+    return not table[:1].isdigit(), parts

@@ -1,0 +1,246 @@
+"""Build an experiment from a target (a table, recipe or file) and options such as `--set`."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Literal, TypedDict
+
+from harness.config.experiment.definition import (
+    CUSTOM_DATA_EVALUATION,
+    DEFAULT_EVALUATION,
+    Experiment,
+    check_experiment,
+    check_experiment_name,
+    describe_scope,
+    find_recipe,
+)
+from harness.config.experiment.encoders import count_finished_seeds
+from harness.config.experiment.naming import INCIDENTAL_KEYS, is_default_name, sign_command
+from harness.config.find_files import (
+    experiment_file_names,
+    is_file_name,
+    locate_files,
+)
+from harness.config.find_methods import list_methods, resolve_short_names
+from harness.config.settings.names import EVALUATION_PREFIX, NameResolver, check_shorthand, takes_list
+from harness.config.settings.search import parse_search_space
+from harness.config.site_settings import data_folder
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.specs.datasets import find_dataset
+
+_SEARCH_KEYS = ("over", "trials", "stop_early")
+_OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
+_FILES_TO_WRITE = {
+    "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
+    "encoder": "`def build_encoder(): return {0}(...)`, and `def load_weights(encoder): ...` to mine.py",
+}
+Reference = str | os.PathLike[str]
+
+
+class RunOptions(TypedDict, total=False):
+    """The options of `harness run` that modify a target. See `Experiment` and `SearchConfig` for their meanings."""
+
+    set: Mapping[str, Any]
+    grid: Mapping[str, Iterable[Any] | str]
+    paired: Mapping[str, Iterable[Any] | str]
+    over: Mapping[str, Iterable[Any] | str]
+    method: Reference | Sequence[Reference]
+    encoder: Reference | Sequence[Reference]
+    data: Reference
+    evaluate_on: Reference
+    evaluate: Reference | Sequence[Reference]
+    seeds: int | None
+    first_seed: int
+    snapshot_every: int
+    test: Literal["chosen", "all"]
+    name: str
+    labels: Mapping[str, str]
+    caption: str
+    baseline: Reference
+    differences: bool
+    plus_minus: Literal["range", "std"]
+    matrix: bool
+    wide: bool
+    trials: int
+    stop_early: bool
+
+
+def to_plain(value: Any, key: str) -> Any:
+    """Convert paths, arrays and collections to YAML types. Raise ConfigError for objects such as modules."""
+    if isinstance(value, Mapping):
+        return {name: to_plain(item, f"{key}: {name}") for name, item in value.items()}
+    if callable(value):
+        file = _FILES_TO_WRITE["method" if key == "method" else "encoder"]
+        name = getattr(value, "__name__", type(value).__name__)
+        raise ConfigError(
+            f"{key}: workers and run keys need a file, not the object {name}",
+            f"write {file.format(name)}, and pass its path",
+        )
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if hasattr(value, "tolist"):  # a NumPy or torch array or scalar
+        value = value.tolist()
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        return [to_plain(item, key) for item in value]
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ConfigError(f"--{key}: must be a finite number, not {value}")
+    return value
+
+
+def parse_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert options to the keys of an experiment file, with absolute paths."""
+    changes = {}
+    for key, value in options.items():
+        if key not in RunOptions.__annotations__:
+            raise ConfigError(unknown_name_message(key, RunOptions.__annotations__, "option"))
+        plain = to_plain(value, key)
+        if plain not in (None, [], {}):
+            changes[key] = plain
+    for key in ("method", "encoder"):
+        if key in changes:
+            named = changes.pop(key)
+            changes[f"{key}s"] = named if isinstance(named, list) else [named]
+    changes = resolve_short_names(changes)
+    known = (*list_methods(), *experiment_file_names("recipes"))
+    for method in changes.get("methods", ()):
+        if not is_file_name(method) and method not in known:
+            problem = unknown_name_message(method, list_methods(), "method", also=known)
+            raise ConfigError(f"--method: {problem}", "you can also pass a recipe or a .py file")
+    for key in _SEARCH_KEYS:
+        if key in changes:
+            changes.setdefault("search", {})[key] = changes.pop(key)
+    return dict(locate_files(changes, Path()))
+
+
+@dataclass(frozen=True)
+class Command:
+    """The options of a command before any file is imported, with the full names of settings and the user's words."""
+
+    changes: dict[str, Any]
+    words: dict[str, str]
+    profile: str = ""  # only if the options name our own runs, which are other runs with another profile
+
+    def select(self, keys: Iterable[str]) -> Command:
+        return replace(self, changes={key: self.changes[key] for key in keys})
+
+    def sign(self, target: Experiment) -> Experiment:
+        """Return a target that records this command, from which its default name is derived."""
+        changes = self.changes | ({"profile": self.profile} if self.profile else {})
+        return sign_command(target, changes).with_origin(words=target.origin.words | self.words)
+
+
+def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]) -> Command:
+    """Expand the setting names in the result of `parse_options` to their full names in these targets.
+
+    `shorthands` has the user's words for each setting that was given without `--set` or `--grid`, such as `--lr 0.1`.
+    """
+    origins = _name_options(changes)
+    with_settings = {key: value for key, value in changes.items() if key not in ("seeds", "first_seed")}
+    scope = describe_scope(target.extend(with_settings, origins) for target in targets or [Experiment()])
+    varied = {setting for target in targets for setting in target.varied}
+    for word, typed in shorthands.items():
+        check_shorthand(word, scope, typed)
+    resolver = NameResolver(scope, origins)
+    resolved = resolver.resolve_experiment(changes, varied)
+    for section in ("grid", "paired"):
+        for (word, values), name in zip(changes.get(section, {}).items(), resolved.get(section, ()), strict=True):
+            # in an explicit grid, `evaluate.lr=0.1,0.3` clearly gives each probe one learning rate
+            if takes_list(name, scope) and (word in shorthands or not name.startswith(EVALUATION_PREFIX)):
+                _require_lists(word, values, shorthands.get(word, f"--{section}"))
+    return Command(resolved, resolver.words)
+
+
+def _require_lists(word: str, values: Any, where: str) -> None:
+    """Raise ConfigError for `projector=256,64`, which could be one list or a sweep."""
+    if isinstance(values, list) and not any(isinstance(value, list) or value is None for value in values):
+        one = f"{word}=[{','.join(map(str, values))}]"
+        remedy = f"write '{one}' for one list, or '{one},[...]' to sweep several lists"
+        raise ConfigError(f"{where}: the value of {word} is a list", remedy)
+
+
+def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
+    """Apply the result of `parse_options` to a target. Only a saved experiment keeps its name when modified."""
+    changes = dict(changes)
+    count = changes.pop("seeds", None)
+    first_seed = changes.pop("first_seed", None)
+    origins = _name_options(changes)
+    if first_seed is not None:
+        if first_seed < 0:
+            raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
+        shifted = [first_seed + seed for seed in range(len(target.seeds))]
+        if tuple(shifted) != target.seeds:
+            changes["seeds"] = shifted
+    if target.origin.was_saved and not target.cells and "methods" in changes:
+        added = [find_recipe(method, target.recipe) for method in changes["methods"]]
+        if target.recipe not in added:  # adding a method must not remove the recipe's row
+            target = replace(target, methods=target.trained_methods)
+    experiment = target.extend(changes, origins)
+    labels = experiment.display.labels
+    experiment = experiment.with_display(labels={name: text for name, text in labels.items() if text})
+    if count is not None:
+        experiment.select_seeds(count)  # validates the count
+        experiment = replace(experiment, seed_count=count).with_origin(has_chosen_seeds=True)
+    if "encoders" in changes and first_seed is None:
+        experiment = use_finished_seeds(experiment)
+    if experiment.search:
+        parse_search_space(experiment.search.over)
+    if changes or not target.name:
+        experiment = _name_experiment(target, experiment, changes)
+    return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
+
+
+def _name_experiment(target: Experiment, changed: Experiment, changes: Mapping[str, Any]) -> Experiment:
+    """Validate a modified target, and give it the name of its command unless its runs are unchanged."""
+    if target.has_runs or not target.table:  # a table of settings has no runs
+        check_experiment(changed)
+    is_same = changes.keys() <= set(INCIDENTAL_KEYS)
+    if changes.get("name"):
+        changed = changed.with_origin(default_name="")
+    elif target.is_packaged and is_same and "seeds" not in changes:
+        return changed
+    elif target.is_packaged or not (target.origin.was_saved or (is_same and target.name)):
+        changed = replace(changed, name=changed.origin.default_name)
+    elif is_default_name(target.name, target.origin.command) and _replaces_values(target, changed):
+        raise ConfigError(f"the name {target.name} states a value that these options replace", "add --name")
+    check_experiment_name(changed)
+    return changed
+
+
+def _replaces_values(target: Experiment, changed: Experiment) -> bool:
+    data = [(target.data, changed.data), (target.evaluate_on, changed.evaluate_on)]
+    values = [(value, changed.set.get(name)) for name, value in target.set.items()]
+    return any(old not in (None, new) for old, new in (*data, *values))
+
+
+def use_finished_seeds(experiment: Experiment) -> Experiment:
+    """Give an experiment that only evaluates our runs as many seeds as these runs have."""
+    if experiment.table or experiment.cells or experiment.trained_methods or experiment.search:
+        return experiment
+    count = max(len(experiment.seeds), count_finished_seeds(experiment.encoders))
+    return replace(experiment, seeds=experiment.select_seeds(count))
+
+
+def choose_probe(experiment: Experiment) -> Experiment:
+    """Default to the logistic probe on custom data, because the paper's linear probe is tuned for ImageNet."""
+    facts = find_dataset(experiment.evaluate_on or experiment.data or "", data_folder())
+    is_named = "evaluate" in experiment.origin.places or experiment.evaluate != DEFAULT_EVALUATION
+    if facts and facts.is_custom and not is_named:
+        return replace(experiment, evaluate=CUSTOM_DATA_EVALUATION)
+    return experiment
+
+
+def _name_options(changes: Mapping[str, Any]) -> dict[str, str]:
+    """Return the command-line option that each dotted key comes from, for error messages."""
+    origins = {}
+    for key, value in changes.items():
+        option = _OPTIONS.get(key, f"--{key.replace('_', '-')}")
+        origins[key] = option
+        if isinstance(value, dict):
+            for name in value:
+                origins[f"{key}.{name}"] = f"--{name}" if key == "search" else option
+    return origins

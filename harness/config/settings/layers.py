@@ -1,0 +1,112 @@
+"""Define layers, which map the full names of settings to values, and merge them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from harness.config.settings.names import EVALUATION_VIEW, split_views
+
+DATASET = "data.dataset"
+IMAGE_SIZE = "data.image_size"
+BATCH_SIZE = "schedule.batch_size"
+BN_BATCH_SIZE = "schedule.bn_batch_size"
+EPOCHS = "schedule.epochs"
+WARMUP = "schedule.warmup_epochs"
+LONGEST_WARMUP = 10 / 40  # as a fraction of the epochs; from the shortest recipe in the reference implementation
+
+
+class Stated(NamedTuple):
+    """A value, and the file and line, or the option, that states it.
+
+    The values in overrides and in the user's files are literal: they are used as written.
+    """
+
+    value: Any
+    where: str
+    is_literal: bool = False
+
+
+Layer = dict[str, Stated]
+
+
+def make_layer(values: Mapping[str, Any], where: str) -> Layer:
+    return {name: Stated(value, where) for name, value in values.items()}
+
+
+def list_values(layer: Layer) -> dict[str, Any]:
+    return {name: one.value for name, one in layer.items()}
+
+
+def flatten_mapping(data: Mapping[str, Any], section: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield each value with its dotted name. An empty mapping is a value only where the user chooses the names."""
+    for name, value in data.items():
+        key = f"{section}{name}"
+        if not isinstance(value, Mapping):
+            yield key, value
+        elif value:
+            yield from flatten_mapping(value, f"{key}.")
+        elif key.endswith(("arguments", "further")):
+            yield key, {}
+
+
+def nest_values(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert dotted names to nested mappings."""
+    nested: dict[str, Any] = {}
+    for name, value in values.items():
+        *sections, last = name.split(".")
+        target = nested
+        for section in sections:
+            if not (target.get(section) and isinstance(target[section], dict)):
+                target[section] = {}
+            target = target[section]
+        target[last] = value
+    return nested
+
+
+def spell_out(layer: Layer) -> Layer:
+    """Replace mappings, and settings of both views, by single values. The more specific name wins."""
+    single = {}
+    for name in sorted(layer, key=lambda name: name.count(".")):
+        for key, value in flatten_mapping({name: layer[name].value}):
+            single[key] = layer[name]._replace(value=value)
+    return split_views(single)
+
+
+def overlay(layers: Iterable[Layer]) -> Layer:
+    """Return the last value of each setting, in the order in which the values were set."""
+    merged: Layer = {}
+    for layer in layers:
+        for name, one in layer.items():
+            merged.pop(name, None)
+            merged[name] = one
+    return merged
+
+
+def merge(*layers: Layer) -> Layer:
+    """Overlay layers, and let dependent settings follow each change unless the same layer sets them."""
+    merged: Layer = {}
+    for layer in filter(None, layers):
+        merged = overlay([merged, dict(_list_following(list_values(merged), layer)), layer])
+    return merged
+
+
+def _list_following(earlier: Mapping[str, Any], layer: Layer) -> Iterator[tuple[str, Stated]]:
+    """Yield the dependent settings that change with a layer. Invalid values are reported when the spec is built."""
+    if batch := layer.get(BATCH_SIZE):
+        match earlier.get(BN_BATCH_SIZE), batch.value:
+            case int(part), int(size) if part != earlier.get(BATCH_SIZE) and part > 0 and size % part == 0:
+                pass  # batch norm deliberately uses a part of the batch, which still fits
+            case _:
+                yield BN_BATCH_SIZE, Stated(batch.value, batch.where)
+    if projector := layer.get("model.projector"):
+        match earlier.get("model.predictor"), projector.value:
+            case [*hidden, _], [*_, output]:  # predictions and projections have the same dimension
+                yield "model.predictor", Stated([*hidden, output], projector.where)
+    if epochs := layer.get(EPOCHS):
+        match earlier.get(WARMUP), epochs.value:
+            case int(warmup), int(length) if warmup > LONGEST_WARMUP * length > 0:
+                yield WARMUP, Stated(int(LONGEST_WARMUP * length), epochs.where)
+    for name in ("crop_scale", "flip_prob"):
+        if of_view := layer.get(f"{EVALUATION_VIEW}.{name}"):
+            yield f"data.{name}", Stated(of_view.value, of_view.where)

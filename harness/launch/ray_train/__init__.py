@@ -1,0 +1,1 @@
+"""Distribute one run over several workers with Ray Train."""

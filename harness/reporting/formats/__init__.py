@@ -1,0 +1,1 @@
+"""Write a table as CSV, Markdown and LaTeX, with its notes."""

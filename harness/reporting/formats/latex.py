@@ -1,0 +1,378 @@
+"""Render a table as an editable booktabs float, and its numbers as macros for use in running text."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from pathlib import Path
+
+from harness.config.experiment.labels import is_latex
+from harness.core.errors import ConfigError
+from harness.core.paths import definitions_root
+from harness.core.text import escape_controls
+from harness.reporting.formats.text_table import (
+    MISSING_TEXT,
+    POWER_OF_TEN,
+    Column,
+    format_our_mean,
+    format_published,
+    format_seed_signs,
+    format_spread,
+    legend_lines,
+    list_columns,
+    select_signed_marks,
+    split_at_point,
+)
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table
+
+LATEX_PACKAGES = "booktabs,amssymb,graphicx"
+BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a paper often has its own references.bib
+CITE_MACROS = Path(__file__).parents[1] / "templates" / "cite.tex"
+NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
+KEY_PREFIX = "harness:"
+PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows is split
+HEADING_LINE = 11  # characters; a longer heading is broken into lines, unless its column is as wide
+
+
+def render_latex(table: Table) -> str:
+    """Return a table as a float with caption, label and legend."""
+    labels, numbers = list_columns(table)
+    length = len(labels[0].entries)
+    label = f"tab:{table.layout.table}-ours" if table.in_papers_shape else f"tab:{table.layout.table}"
+    environment = "table*" if table.shape.wide else "table"
+    lines = [
+        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox only shrinks tables that are wider than the text."
+    ]
+    for first in range(0, length, PAGE_ROWS):
+        lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
+        if first == 0:
+            lines += [f"  \\caption{{{escape_latex(table.caption)}}}", f"  \\label{{{label}}}"]
+        else:
+            lines.append(f"  Table~\\ref{{{label}}}, continued.\\par")
+        lines.append("  \\footnotesize\\setlength{\\tabcolsep}{4pt}\\smallskip")
+        lines.append("  \\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%")
+        lines += [f"  {line}" for line in _render_tabular(_cut_page(labels, first), _cut_page(numbers, first))]
+        lines[-1] += "}"
+        lines.append("  \\par\\medskip")
+        if first + PAGE_ROWS >= length:
+            lines += [f"  {line}" for line in _render_legend(table)]
+        lines.append(f"\\end{{{environment}}}%")
+    return restore_raw_latex("\n".join(lines) + "\n", table.layout.raw_latex)
+
+
+def _cut_page(columns: Sequence[Column], first: int) -> list[Column]:
+    """Return the rows of the page that begins with row `first`, which repeats the labels of its group."""
+    page = []
+    for column in columns:
+        top, *others = column.entries[first : first + PAGE_ROWS]
+        page.append(replace(column, entries=[replace(top, repeated=False), *others]))
+    return page
+
+
+def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list[str]:
+    """Return the lines of a tabular environment, with the columns aligned in the source."""
+    first = labels[0].entries
+    has_groups = any(entry.repeated for entry in first)
+    # as in the papers, a row group's title gets a separate line, which leaves more room for the numbers
+    has_titles = has_groups and len(labels) > 1 and all(entry.text[:1].isalpha() for entry in first)
+    columns = [*labels[1:], *numbers] if has_titles else [*labels, *numbers]
+
+    alignments = [_choose_alignment(column) for column in columns]
+    sources = []
+    for column, alignment in zip(columns, alignments, strict=True):
+        cells = [_render_heading(column, alignment), *_render_cells(column, alignment)]
+        width = max(map(len, cells))
+        sources.append([cell.ljust(width) for cell in cells])
+    heading, *rows = [" & ".join(cells) + " \\\\" for cells in zip(*sources, strict=True)]
+
+    lines = ["\\toprule", *_render_upper_headings(columns), heading, "\\midrule"]
+    for place, row in enumerate(rows):
+        if has_groups and not first[place].repeated:
+            if place > 0:
+                lines.append("\\midrule")
+            if has_titles:
+                title = escape_latex(first[place].text)
+                lines.append(f"\\multicolumn{{{len(columns)}}}{{l}}{{\\textit{{{title}}}}} \\\\")
+        lines.append(row)
+    lines.append("\\bottomrule")
+    return [f"\\begin{{tabular}}{{{''.join(alignments)}}}", *(f"  {line}" for line in lines), "\\end{tabular}"]
+
+
+def _choose_alignment(column: Column) -> str:
+    """Centre check marks and right-align integers. Other numbers are left-aligned, because ± or a mark may follow."""
+    texts = {entry.text for entry in column.entries} - {"", MISSING_TEXT}
+    if texts == {"✓"}:
+        return "c"
+    if texts and all(text.lstrip("-").isdigit() for text in texts):
+        return "r"
+    return "l"
+
+
+def _render_cells(column: Column, alignment: str) -> list[str]:
+    digits = [len(split_at_point(entry.text)[0]) for entry in column.entries]
+    cells = []
+    for entry, own_digits in zip(column.entries, digits, strict=True):
+        text = "" if entry.repeated else entry.text
+        cell = escape_latex(text).replace(" $\\pm$ ", "\\,$\\pm$\\,")
+        if entry.bold:
+            cell = f"\\textbf{{{cell}}}"
+        if column.metric and alignment == "l" and 0 < own_digits < max(digits):
+            cell = f"\\phantom{{{'0' * (max(digits) - own_digits)}}}{cell}"
+        cells.append(cell)
+    return cells
+
+
+def _wrap_heading(column: Column) -> list[str]:
+    if is_latex(column.headings[-1]):  # a break could fall inside a formula or an argument
+        return [column.headings[-1]]
+    width = max([HEADING_LINE, *(len(entry.text) for entry in column.entries)])
+    return textwrap.wrap(column.headings[-1], width, break_long_words=False, break_on_hyphens=False)
+
+
+def _render_heading(column: Column, alignment: str) -> str:
+    lines = [escape_latex(line) for line in _wrap_heading(column)]
+    stacked = "\\\\".join(lines)
+    return f"\\shortstack[{alignment}]{{{stacked}}}" if len(lines) > 1 else stacked
+
+
+def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
+    """Return the upper header rows, in which adjacent columns share a common heading."""
+    lines = []
+    for level in range(1, max(len(column.headings) for column in columns)):
+        cells = []
+        rules = []
+        first = 1
+        for headings, neighbours in groupby(column.headings[:-1][:level] for column in columns):
+            span = len(list(neighbours))
+            if headings:
+                cells.append(f"\\multicolumn{{{span}}}{{c}}{{{escape_latex(headings[-1])}}}")
+                rules.append(f"\\cmidrule(lr){{{first}-{first + span - 1}}}")
+            else:
+                cells += [""] * span
+            first += span
+        lines += [" & ".join(cells).lstrip() + " \\\\", " ".join(rules)]
+    return lines
+
+
+def _render_legend(table: Table) -> list[str]:
+    layout = table.layout
+    # no line break between a symbol and its meaning
+    lines = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend_lines(table)]
+    if layout.source:
+        lines.append(cite_source(layout.source))
+    if layout.citations:
+        cited = [escape_latex(label) + cite_works(keys, layout.title) for label, keys in layout.citations.items()]
+        lines.append(f"Sources: {'; '.join(cited)}.")
+    if layout.source or layout.citations:
+        lines = [*CITE_MACROS.read_text(encoding="ascii").splitlines(), *lines]
+    return lines
+
+
+def render_number_macros(table: Table) -> str:
+    """Return LaTeX definitions with which `\\harnessnumber{5b}{byol}{top1}` prints a number in running text.
+
+    `\\harnessmarks` prints the number's marks (except the verdict), and LaTeX warns if they are never printed. Metric
+    names omit the evaluation prefix unless this is ambiguous. The half-range is defined even if the table omits it.
+    """
+    layout = table.layout
+    lines = [f"% {escape_latex(table.caption)}", NUMBER_MACROS.read_text(encoding="ascii").rstrip()]
+    short_names = Counter((cell, metric.partition(".")[2]) for cell, metric in table.numbers)
+    for (cell, metric), number in table.numbers.items():
+        name = metric.partition(".")[2]
+        if short_names[cell, name] > 1:
+            name = metric
+        for macro, texts in _list_definitions(table, number):
+            lines += _define_macro(table, macro, [cell, name], texts)
+    for cell, name in layout.row_names.items():
+        lines += _define_macro(table, "harnessdefinelabel", [cell], [name])
+    return restore_raw_latex("\n".join(lines) + "\n", layout.raw_latex)
+
+
+def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, list[str]]]:
+    """Yield the macros of NUMBER_MACROS that store a number, with their texts."""
+    published = ["", ""]
+    if number.paper:
+        published = [format_published(value, number.metric) for value in (number.paper.mean, number.paper.half_range)]
+    half_range = format_spread(number.half_range, number)
+    yield "harnessdefine", [format_our_mean(number), half_range, *published, format_spread(number.std, number)]
+    if signs := format_seed_signs(number):
+        yield "harnessdefinemarks", [signs, _describe_marks(number)]
+    if difference := table.differences.get((number.cell, number.metric)):
+        value = "" if difference.ours is None else difference.format_value(difference.ours)
+        seeds = difference.describe_seeds(table.layout.cell_names()[number.cell])
+        yield "harnessdefinedifference", [value, difference.format_interval(), difference.format_paper(), seeds]
+        if not (difference.is_complete and difference.is_paired):
+            yield "harnessdefinewarning", [seeds]
+
+
+def _define_macro(table: Table, macro: str, address: Sequence[str], texts: Sequence[str]) -> Iterator[str]:
+    """Yield a definition for the cell in `address`, and for each of the cell's aliases, such as `best`."""
+    cell, *metric = address
+    aliases = [name for name, winner in table.layout.winners.items() if winner == cell and name not in table.cells]
+    escaped = [escape_latex(text or MISSING_TEXT) for text in texts]
+    for name in (cell, *aliases):
+        arguments = "}{".join([table.layout.table, name, *metric, *escaped])
+        yield f"\\{macro}{{{arguments}}}%"
+
+
+def _describe_marks(number: CellNumber) -> str:
+    meanings = list(select_signed_marks(number))
+    if number.lacks_seeds:
+        meanings.insert(0, f"mean of only {number.seeds} of {number.seeds_required} seeds")
+    return "; ".join(meanings)
+
+
+# Citations
+
+_SOURCE = re.compile(r"(\w+) et al\. (\d{4}) \((?:arXiv [^)]*|([^)]*))\), ([^;]+)")
+_ENTRY = re.compile(r"^@\w+\{([^,]+),\s+author = \{(.+)\},$(?s:.*?)year = \{(\d+)\}", re.MULTILINE)
+
+
+def read_bibliography() -> str:
+    """Return the text of tables/references.bib."""
+    path = definitions_root() / "tables" / "references.bib"
+    try:
+        return path.read_text(encoding="utf-8")
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read ({error.strerror})", "restore it from the repository") from None
+
+
+def name_cited_works() -> dict[str, str]:
+    """Return authors and year of each work, such as `Grill et al. 2020`, by its key without the prefix."""
+    names = {}
+    for key, authors, year in _ENTRY.findall(read_bibliography()):
+        surnames = [author.partition(",")[0] for author in authors.split(" and ")]
+        short = f"{surnames[0]} et al." if len(surnames) > 2 else " and ".join(surnames)
+        names[key.removeprefix(KEY_PREFIX)] = f"{short} {year}"
+    return names
+
+
+def join_keys(keys: Sequence[str]) -> str:
+    return ",".join(KEY_PREFIX + key for key in keys)
+
+
+def cite_works(keys: Sequence[str], citing: str) -> str:
+    """Return a citation that needs `CITE_MACROS`; raise ConfigError, which names `citing`, for an unknown key."""
+    works = name_cited_works()
+    if unknown := [key for key in keys if key not in works]:
+        remedy = f"add an entry {KEY_PREFIX}{unknown[0]} to tables/references.bib"
+        raise ConfigError(f"{citing} cites '{unknown[0]}', which is not in references.bib", remedy)
+    names = escape_latex("; ".join(works[key] for key in keys)).replace("al. ", "al.\\ ")
+    return f"\\harnesscite{{{join_keys(keys)}}}{{{names}}}"
+
+
+def cite_source(source: str) -> str:
+    """Return the sentence in LaTeX that says where the published numbers are from, with known works as citations."""
+
+    def cite_work(work: re.Match[str]) -> str:
+        author, year, version, place = work.groups()
+        key = author.lower() + year
+        if key not in name_cited_works():
+            return work[0]
+        return ", ".join(filter(None, (version, place))) + cite_works([key], source)
+
+    return f"Published numbers: {_SOURCE.sub(cite_work, escape_latex(source))}."
+
+
+# Text
+
+_MINUS = "\u2212"
+_GREEK = (
+    "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi pi rho sigma tau upsilon phi chi psi "
+    "omega Gamma Delta Theta Lambda Xi Pi Sigma Upsilon Phi Psi Omega"
+)
+_ACCENTS = dict(
+    zip("\u0300\u0301\u0302\u0303\u0304\u0306\u0307\u0308\u030a\u030b\u030c\u0327", "`'^~=u.\"rHvc", strict=True)
+)
+_LETTERS = {"ß": "ss", "ø": "o", "Ø": "O", "æ": "ae", "Æ": "AE", "œ": "oe", "ł": "l", "Ł": "L"}
+
+
+def _look_up_greek(name: str) -> str:
+    case = "SMALL" if name.islower() else "CAPITAL"
+    return unicodedata.lookup(f"GREEK {case} LETTER {name.replace('mbda', 'mda')}")
+
+
+_ESCAPES = {
+    **{letter: f"\\{letter}" for letter in "&%$#_{}"},
+    **{_look_up_greek(name): f"$\\{name}$" for name in _GREEK.split()},
+    **{letter: f"\\{name}{{}}" for letter, name in _LETTERS.items()},
+    "\\": "\\textbackslash{}",
+    "~": "\\textasciitilde{}",
+    "^": "\\textasciicircum{}",
+    "<": "\\textless{}",
+    ">": "\\textgreater{}",
+    "|": "\\textbar{}",
+    '"': "''",
+    "`": "{`}",  # after ! or ?, it would turn them upside down
+    _MINUS: "$-$",
+    "✓": "$\\checkmark$",
+    "°": "$^\\circ$",
+    "≈": "$\\approx$",
+    "≠": "$\\neq$",
+    "≤": "$\\leq$",
+    "≥": "$\\geq$",
+    "→": "$\\rightarrow$",
+    "∞": "$\\infty$",
+    "·": "$\\cdot$",
+    "±": "$\\pm$",
+    "\u00d7": "$\\times$",
+    "†": "$\\dagger$",
+    "‡": "$\\ddagger$",
+    "§": "\\S{}",
+    "\u00b5": "$\\mu$",
+    "\u2113": "$\\ell$",
+    "²": "$^2$",
+    "³": "$^3$",
+    "\u00a0": "~",
+    "\u2013": "--",
+    "—": "---",
+    "…": "\\dots{}",
+    "\u2018": "{`}",
+    "\u2019": "'",
+    "“": "{``}",
+    "”": "''",
+}
+
+
+def escape_latex(text: str) -> str:
+    """Turn any text into ASCII that pdflatex accepts with its default fonts.
+
+    A hyphen that begins a number becomes a minus sign, and 1e-06 becomes a power of ten. A character that the default
+    fonts lack is printed as its code, such as [U+4E2D].
+    """
+    text = unicodedata.normalize("NFC", escape_controls(text))
+    text = re.sub(r"(?<![\w.-])-(?=\d)", _MINUS, text)
+    escaped = POWER_OF_TEN.sub(_render_power, "".join(map(_escape_letter, text)))
+    # at the beginning of a row, [ and * would be read as arguments of the command that ends the row above
+    if escaped.lstrip().startswith(("[", "*")):
+        return f"{{}}{escaped}"
+    return escaped
+
+
+def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
+    """Undo the escaping of every string that the user wrote as raw LaTeX."""
+    if not raw_texts:
+        return latex
+    originals = {escape_latex(text): text for text in raw_texts}
+    longest_first = sorted(originals, key=len, reverse=True)
+    return re.sub("|".join(map(re.escape, longest_first)), lambda found: originals[found[0]], latex)
+
+
+def _render_power(power: re.Match[str]) -> str:
+    factor = "" if power[1] == "1" else f"{power[1]}\\cdot"
+    return f"${factor}10^{{{int(power[2])}}}$"
+
+
+def _escape_letter(letter: str) -> str:
+    if letter in _ESCAPES or letter.isascii():
+        return _ESCAPES.get(letter, letter)
+    base, *accents = list(unicodedata.normalize("NFD", letter))
+    if base.isascii() and base.isalpha() and len(accents) == 1 and accents[0] in _ACCENTS:
+        return f"\\{_ACCENTS[accents[0]]}{{{base}}}"
+    return f"[U+{ord(letter):04X}]"

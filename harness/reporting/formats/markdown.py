@@ -1,0 +1,97 @@
+"""Render a table and its notes as Markdown that also reads well on a terminal."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from harness.core.text import escape_controls
+from harness.reporting.formats.latex import name_cited_works
+from harness.reporting.formats.notes import note_sections
+from harness.reporting.formats.text_table import Column, Entry, legend_lines, list_columns, split_at_point
+from harness.reporting.table import Table
+
+# Characters that would end a cell, or begin a formula, code, emphasis or a link. Harmless uses, as in
+# `tau_base` or `[64, 32]`, are not escaped, because the terminal shows the same text.
+_MARKUP = re.compile(r"[|$*`~]|\\(?![^\W_])|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
+_COMMAND = re.compile(r"(`harness [\w -]+`)")  # the notes show a command as code
+
+
+def render_markdown(table: Table) -> str:
+    """Return a table with its caption above and its legend below."""
+    labels, numbers = list_columns(table)
+    columns = [pad_column(column.title, map(_render_entry, column.entries)) for column in labels]
+    columns += [pad_column(column.title, _align_points(column)) for column in numbers]
+
+    paragraphs = [f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}", join_columns(columns)]
+    if legend := [*legend_lines(table), *_cite_quoted_numbers(table)]:
+        paragraphs.append("  \n".join(map(escape_markdown, legend)))
+    return "\n\n".join(paragraphs) + "\n"
+
+
+def _cite_quoted_numbers(table: Table) -> Iterator[str]:
+    """Yield the sources of numbers quoted in our columns. The side-by-side view has its source in the notes."""
+    layout = table.layout
+    if not (table.in_papers_shape and layout.source):
+        return
+    yield f"Published numbers: {layout.source}."
+    works = name_cited_works()
+    cited = []
+    for label, keys in layout.citations.items():
+        cited.append(f"{label} ({'; '.join(works[key] for key in keys)})")
+    if cited:
+        yield f"Sources: {', '.join(cited)}."
+
+
+def join_columns(columns: Iterable[list[str]]) -> str:
+    """Return the lines of a table with these padded columns."""
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in zip(*columns, strict=True))
+
+
+def pad_column(heading: str, texts: Iterable[str]) -> list[str]:
+    """Return the heading, the rule and the texts of a column, all of one width."""
+    cells = [escape_markdown(heading), *texts]
+    width = max(map(len, cells))
+    cells.insert(1, "-" * width)
+    return [cell.ljust(width) for cell in cells]
+
+
+def _align_points(column: Column) -> list[str]:
+    """Indent numbers so that their decimal points, or the ends of whole numbers and dashes, line up."""
+    widths = []
+    for entry in column.entries:
+        whole, decimals, _ = split_at_point(entry.text)
+        stars = "**" if entry.bold else ""
+        widths.append(len(stars + (whole or decimals)))
+    texts = map(_render_entry, column.entries)
+    return [" " * (max(widths) - width) + text for text, width in zip(texts, widths, strict=True)]
+
+
+def _render_entry(entry: Entry) -> str:
+    if entry.repeated:
+        return ""
+    text = escape_markdown(entry.text)
+    return f"**{text}**" if entry.bold else text
+
+
+def render_notes(table: Table) -> str:
+    """Return the notes on a table as a Markdown document, with a list under each heading."""
+    lines = [f"# Notes on {escape_markdown(table.layout.title)}", "", _escape_block(table.description)]
+    for heading, sentences in note_sections(table).items():
+        lines += ["", f"## {heading}", ""]
+        lines += [f"- {_escape_block(sentence)}" for sentence in sentences]
+    return "\n".join(lines) + "\n"
+
+
+def _escape_block(text: str) -> str:
+    """Escape text at the start of a line, where it could also be parsed as a heading, list, quote or link target."""
+    escaped = ""
+    for part in _COMMAND.split(text):
+        escaped += part if _COMMAND.fullmatch(part) else escape_markdown(part)
+    return re.sub(r"^(\d+(?=[.)](?:\s|$))|(?=[-+#>\[]))", r"\1\\", escaped.lstrip())
+
+
+def escape_markdown(text: str) -> str:
+    """Escape text so that Markdown shows it literally, and never as HTML, a link or a formula."""
+    text = re.sub(r"&(?=#?\w+;)", "&amp;", escape_controls(text))
+    return _MARKUP.sub(r"\\\g<0>", re.sub(r"<(?=\S)", "&lt;", text))

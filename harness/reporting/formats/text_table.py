@@ -1,0 +1,481 @@
+"""Format a table's numbers, marks, columns and legend as text, for use by all output formats."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from typing import Literal
+
+from harness.config.experiment.labels import title_dataset
+from harness.reporting.frame import MarkCounts
+from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, Row, cells_by_group
+from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, TOO_FEW_SEEDS, CellNumber, Difference
+from harness.reporting.table import Table, format_setting
+from harness.specs.datasets import is_synthetic
+from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
+from harness.specs.kinds import get_metric
+from harness.specs.metrics import is_test_metric
+
+MISSING_TEXT = "--"
+SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the details
+DIFFERENT_SIGN = "≠"
+QUOTED_SIGN = "*"
+# the sign of the exponent is required, because a run key or a commit may look like 12e45
+POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
+_PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})([ {QUOTED_SIGN}].*)?")
+
+Side = Literal["ours", "paper", "ours difference", "paper difference"]
+
+
+# Numbers
+
+
+def format_our_number(number: CellNumber) -> str:
+    """Return our mean with its ± value and marks, such as `70.5 ± 0.5 (2/3) †`."""
+    parts = [format_our_mean(number)]
+    if number.plus_minus and number.plus_minus > _find_largest_hidden_spread(number):
+        parts.append(f"± {format_spread(number.plus_minus, number)}")
+    parts.append(format_our_signs(number))
+    return " ".join(filter(None, parts))
+
+
+def _find_largest_hidden_spread(number: CellNumber) -> float:
+    unit = get_metric(number.metric).unit
+    if unit == "1":  # it would be smaller than the last digit of the mean
+        return 10.0 ** int(Decimal(format_our_mean(number)).as_tuple().exponent)
+    return MAX_HIDDEN_HALF_RANGE if unit == "percent" and not number.shows_std else 0.0
+
+
+def format_our_signs(number: CellNumber) -> str:
+    signs = format_seed_signs(number)
+    return f"{signs} {DIFFERENT_SIGN}".strip() if number.differs else signs
+
+
+def format_our_mean(number: CellNumber) -> str:
+    if number.status == "quoted":
+        return ""
+    if number.ours is None:
+        return MISSING_TEXT
+    return get_metric(number.metric).format_value(number.ours)
+
+
+def format_spread(spread: float | None, number: CellNumber) -> str:
+    """Return what follows ±, with the decimals and the power of ten of the mean: `0.00785 ± 0.00005`.
+
+    A value that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
+    """
+    if spread is None:
+        return ""
+    metric = get_metric(number.metric)
+    if metric.unit != "1" or not spread:
+        return metric.format_value(spread)
+    digits, letter, exponent = format_our_mean(number).partition("e")
+    scaled = spread / 10 ** int(exponent or 0)
+    decimals = max(len(digits.partition(".")[2]), -Decimal(f"{scaled:.0e}").adjusted())
+    return f"{scaled:.{decimals}f}{letter}{exponent}"
+
+
+def format_seed_signs(number: CellNumber) -> str:
+    """Return the symbols for missing, collapsed and diverged seeds."""
+    signs = format_signs(select_signed_marks(number), number.seeds_known)
+    if number.lacks_seeds:
+        signs = f"({number.seeds}/{number.seeds_required}){signs}"
+    return signs.strip()
+
+
+def select_signed_marks(number: CellNumber) -> MarkCounts:
+    """Return the marks to print after a number. A missing number can only be marked as diverged."""
+    names = ["diverged"] if number.ours is None else list(SIGNS)
+    return {name: number.marks[name] for name in names if name in number.marks}
+
+
+def format_signs(marks: MarkCounts, seeds: int) -> str:
+    """Return a string such as ` † ‡ 1/3`. A symbol without a fraction applies to every seed."""
+    text = ""
+    for name, sign in SIGNS.items():
+        if name in marks:
+            text += f" {sign}" if marks[name] == seeds else f" {sign} {marks[name]}/{seeds}"
+    return text
+
+
+def format_paper_number(number: CellNumber) -> str:
+    """Return the published number with its half range; empty if there is none."""
+    if number.paper is None:
+        return ""
+    mean = format_published(number.paper.mean, number.metric)
+    if number.paper.half_range is None:
+        return mean
+    return f"{mean} ± {format_published(number.paper.half_range, number.metric)}"
+
+
+def format_published(value: float | None, metric: str) -> str:
+    if value is None:
+        return ""
+    # the papers print two decimals of a loss, and further zeros would claim digits that they do not give
+    return re.sub(r"(\.\d\d\d*?)0+$", r"\1", get_metric(metric).format_value(value))
+
+
+def format_difference(difference: Difference) -> str:
+    if difference.ours is None:
+        return MISSING_TEXT
+    text = difference.format_value(difference.ours)
+    if difference.interval:
+        text += f" [{difference.format_interval(', ')}]"
+    if not difference.is_paired:
+        text += " (unpaired)"
+    return text
+
+
+def split_at_point(text: str) -> tuple[str, str, str]:
+    """Split a printed number for alignment: `70.5 ± 0.3` into `70`, `.5` and ` ± 0.3`.
+
+    An exponent and the dash for a missing number belong to the second part, and any other text to the third.
+    """
+    number = _PRINTED_NUMBER.fullmatch(text)
+    if number is None:
+        return "", "", text
+    whole, decimals, rest = number.groups("")
+    return whole, decimals, rest
+
+
+# Columns
+
+
+@dataclass(frozen=True)
+class Entry:
+    """The text of one row in one column, and the number or label that it shows.
+
+    A label is `repeated` if it is merged with the same label in the row above.
+    """
+
+    text: str
+    bold: bool = False
+    repeated: bool = False
+    number: CellNumber | None = None
+    label: object = None
+
+
+@dataclass(frozen=True)
+class Column:
+    """A column with its headings (top to bottom) and one entry per row. Label columns have no metric."""
+
+    headings: tuple[str, ...]
+    entries: list[Entry]
+    group: str = ""
+    metric: str = ""
+    side: Side = "ours"
+
+    @property
+    def title(self) -> str:
+        """Return the headings joined in one line, for formats with a single header row."""
+        return ", ".join(self.headings)
+
+
+def list_columns(table: Table) -> tuple[list[Column], list[Column]]:
+    """Return the label columns and the number columns, which are the same in every file format."""
+    if table.shape.pivot:
+        return _pivot_columns(table)
+    return list_label_columns(table), list_number_columns(table)
+
+
+def list_label_columns(table: Table) -> list[Column]:
+    """Return the label columns, with an extra column wherever our runs use different values from the labels."""
+    layout = table.layout
+    columns = []
+    for name, column in _fill_labels(layout.columns, table.rows, layout.merged).items():
+        columns.append(column)
+        if any(used == name for _, used in table.used_values):
+            entries = [_show_used_values(table, row, name) for row in table.rows]
+            columns.append(Column((f"{column.title}, ours",), entries))
+    return columns
+
+
+def _fill_labels(titles: Mapping[str, str], rows: Sequence[Row], merged: Sequence[str]) -> dict[str, Column]:
+    """Return the label columns by name. Empty columns are omitted, except for the first column."""
+    columns = {}
+    for place, (name, title) in enumerate(titles.items()):
+        entries = []
+        above = None
+        for row in rows:
+            texts = [_format_label(row.get(column)) for column in list(titles)[: place + 1]]
+            entries.append(Entry(texts[-1], repeated=name in merged and texts == above, label=row.get(name)))
+            above = texts
+        if place == 0 or any(entry.text for entry in entries):
+            columns[name] = Column((title,), entries)
+    return columns
+
+
+def _format_label(value: LabelValue | dict[str, str]) -> str:
+    if isinstance(value, bool):
+        return "✓" if value else ""
+    return "" if value is None else str(value)
+
+
+def _show_used_values(table: Table, row: Row, column: str) -> Entry:
+    values = {}  # by their texts
+    for cell in cells_by_group(row).values():
+        if (cell, column) in table.used_values:
+            used = table.used_values[cell, column]
+            values[format_setting(used)] = used
+        elif cell in table.cells and cell not in table.layout.quoted:
+            values[_format_label(row.get(column))] = row.get(column)
+    text = ", ".join(values)
+    return Entry(text, label=values.get(text, text))
+
+
+def list_number_columns(table: Table) -> list[Column]:
+    """Return the columns for our numbers, the published numbers and the differences, where applicable."""
+    best = find_best_numbers(table)
+    columns = []
+    for column in table.layout.number_columns():
+        numbers = _list_numbers(table, column)
+        for side in _list_sides(table, list(filter(None, numbers))):
+            entries = []
+            for number in numbers:
+                if number is None:
+                    entries.append(Entry(""))
+                else:
+                    is_best = (number.cell, number.metric, side) in best
+                    entries.append(Entry(_format_entry(table, number, side), bold=is_best, number=number))
+            headings = _head_column(table, column.headings, side, _name_dataset(table, column, side))
+            columns.append(Column(headings, entries, column.group, column.metric, side))
+    return columns
+
+
+def _pivot_columns(table: Table) -> tuple[list[Column], list[Column]]:
+    """Return a row for each combination of the labels in a table's `pivot`; the other labels become headings."""
+    pivot = table.shape.pivot
+    rows: dict[tuple[object, ...], Row] = {}
+    heads: dict[tuple[str, ...], Column] = {}
+    entries: dict[object, Entry] = {}  # by the labels of their rows and the headings of their columns
+    columns = list_number_columns(table)
+    for place, row in enumerate(table.rows):
+        for column in columns:
+            entry = column.entries[place]
+            if entry.number is None:
+                continue
+            labels = {**row, GROUP_LABEL: table.layout.group_title(column.group)}
+            key = tuple(labels.get(name) for name in pivot)
+            rows.setdefault(key, labels)
+            if replaced := table.datasets.get(entry.number.cell):
+                rows[key]["our dataset"] = _title_dataset(str(replaced.here))
+            headings = _head_pivoted_column(table, row, column)
+            heads.setdefault(headings, column)
+            entries[key, headings] = entry
+
+    numbers = []
+    for headings, column in heads.items():
+        own = [entries.get((key, headings), Entry("")) for key in rows]
+        if any(entry.text for entry in own):
+            numbers.append(replace(column, headings=headings, entries=own))
+    titles = {**pivot, "our dataset": "Dataset, ours"}
+    return list(_fill_labels(titles, list(rows.values()), list(pivot)[:-1]).values()), numbers
+
+
+def _head_pivoted_column(table: Table, row: Row, column: Column) -> tuple[str, ...]:
+    """Return headings such as `BYOL, Places365` and `ours (digits)`, where our runs replace a label's value."""
+    layout = table.layout
+    names = [name for name in layout.columns if name not in table.shape.pivot and row.get(name)]
+    headings = [] if layout.metrics_in_legend else [layout.metric_title(column.metric)]
+    if names:
+        headings.append(", ".join(_format_label(row[name]) for name in names))
+    used = []
+    if column.side.startswith("ours"):
+        replaced = {name for _, name in table.used_values}
+        used = [_show_used_values(table, row, name).text for name in names if name in replaced]
+    return _head_column(table, headings, column.side, ", ".join(used))
+
+
+def _list_numbers(table: Table, column: NumberColumn) -> list[CellNumber | None]:
+    cells = [cells_by_group(row).get(column.group, "") for row in table.rows]
+    return [table.numbers.get((cell, column.metric)) for cell in cells]
+
+
+def _list_sides(table: Table, numbers: Sequence[CellNumber]) -> Iterator[Side]:
+    if any(number.status != "quoted" or table.quotes(number) for number in numbers):
+        yield "ours"
+    if any(number.paper for number in numbers) and not table.in_papers_shape:
+        yield "paper"
+    if table.shows_differences:
+        differences = [table.differences.get((number.cell, number.metric)) for number in numbers]
+        if any(differences):
+            yield "ours difference"
+        if any(one and one.paper is not None for one in differences) and not table.in_papers_shape:
+            yield "paper difference"
+
+
+def _format_entry(table: Table, number: CellNumber, side: Side) -> str:
+    if number.ours is not None and table.layout.is_diagnostic(number.metric):
+        return f"{number.ours:.2f}"
+    if side == "ours" and table.quotes(number):
+        return format_paper_number(number) + QUOTED_SIGN
+    if side == "ours":
+        return format_our_number(number)
+    if side == "paper":
+        return format_paper_number(number)
+    difference = table.differences.get((number.cell, number.metric))
+    if difference is None:
+        return ""
+    return format_difference(difference) if side == "ours difference" else difference.format_paper()
+
+
+def _head_column(table: Table, subject: Sequence[str], side: Side, dataset: str) -> tuple[str, ...]:
+    """Return a column's headings. The last heading is `ours` or `paper`, with the dataset if the two differ."""
+    headings = list(subject)
+    if side.endswith(" difference"):
+        names = {difference.baseline_name for difference in table.differences.values()}
+        baseline = names.pop() if len(names) == 1 else "baseline"
+        headings[-1] += f" vs {baseline}"
+    has_published = any(number.paper for number in table.numbers.values())
+    if (table.datasets or has_published) and not table.in_papers_shape:
+        headings.append(side.removesuffix(" difference"))
+    if dataset:
+        headings[-1] += f" ({dataset})"
+    return tuple(headings)
+
+
+def _name_dataset(table: Table, column: NumberColumn, side: Side) -> str:
+    """Return the dataset of a column if the profile has replaced it, and the heading above does not name it."""
+    names = set()
+    for number in filter(None, _list_numbers(table, column)):
+        if replaced := table.datasets.get(number.cell):
+            names.add(str(replaced.here if side.startswith("ours") else replaced.paper))
+    if len(names) != 1 or column.group in names or table.layout.is_diagnostic(column.metric):
+        return ""
+    return _title_dataset(names.pop())
+
+
+def _title_dataset(name: str) -> str:
+    return "synthetic" if is_synthetic(name) else title_dataset(name)
+
+
+def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
+    """Return the numbers to print in bold: the best of two or more, including ties after rounding.
+
+    Our best number is bold only when the whole group has all its seeds. A difference is bold if it is significant.
+    """
+    best: set[tuple[str, str, Side]] = set()
+    if table.shows_differences:
+        for place, difference in table.differences.items():
+            if difference.is_significant:
+                best.add((*place, "ours difference"))
+    for metric, rivals in _group_rivals(table):
+        published = {number.cell: number.paper.mean for number in rivals if number.paper}
+        best.update((cell, metric, "paper") for cell in _find_best_cells(published, metric))
+        measured = [number for number in rivals if number.status != "quoted"]
+        ours = {number.cell: number.ours for number in measured if number.ours is not None and not number.lacks_seeds}
+        if all(number.cell in ours for number in measured):
+            values = ours | published if table.in_papers_shape else ours
+            best.update((cell, metric, "ours") for cell in _find_best_cells(values, metric))
+    return best
+
+
+def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
+    """Return the groups of numbers within which the best is bold, skipping columns that only quote other work."""
+    rule = table.layout.bold
+    if not rule.best:
+        return []
+    rivals = defaultdict[tuple[str, str, object], list[CellNumber]](list)
+    for column in table.layout.number_columns():
+        numbers = _list_numbers(table, column)
+        only_quotes = all(number.status == "quoted" for number in numbers if number)
+        if only_quotes or table.layout.is_diagnostic(column.metric) or not get_metric(column.metric).is_ranked:
+            continue
+        group = "" if rule.across_groups else column.group
+        for row, number in zip(table.rows, numbers, strict=True):
+            if number:
+                rivals[column.metric, group, row.get(rule.within or "")].append(number)
+    return [(metric, numbers) for (metric, _, _), numbers in rivals.items()]
+
+
+def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:
+    if len(values) < 2:
+        return []
+    metric = get_metric(metric_name)
+    best = max(values.values()) if metric.higher_is_better else min(values.values())
+    return [cell for cell, value in values.items() if metric.format_value(value) == metric.format_value(best)]
+
+
+# The legend
+
+
+def legend_lines(table: Table) -> list[str]:
+    """Return one line for each symbol in the table, plus the layout's legend."""
+    layout = table.layout
+    lines = [table.description] if layout.custom_caption else []  # a custom caption may omit the setup
+    lines += [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
+    if any(map(layout.is_diagnostic, layout.metrics)):
+        limit = COLLAPSED_BELOW_SPREAD
+        lines.append(
+            f"Output std: normalised standard deviation of the projections (1 is healthy, < {limit} collapsed)."
+        )
+    if layout.has_paper:  # the caption of a sweep says that its encoders are imported
+        names = layout.name_encoders(table.imported_cells)
+        lines += [f"{name}: an imported encoder, not trained here." for name in names]
+    lines += layout.legend
+    if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
+        lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
+    if layout.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
+        lines.append("Test results are shown only for each method's best validation score.")
+    return lines
+
+
+def _name_metrics(table: Table) -> Iterator[str]:
+    """Yield the metric of each column, if the headings do not name it."""
+    if not table.layout.metrics_in_legend:
+        return
+    groups_by_metric = defaultdict[str, list[str]](list)
+    for group in table.layout.groups.values():
+        groups_by_metric[get_metric(group.metrics[0]).title].append(group.title)
+    parts = [f"{metric}: {', '.join(titles)}" for metric, titles in groups_by_metric.items() if titles != [metric]]
+    if parts:
+        yield f"{'; '.join(parts)}."
+
+
+def _explain_signs(table: Table) -> Iterator[str]:
+    numbers = table.expected_numbers
+    for name, sign in SIGNS.items():
+        signed = [number for number in numbers if name in select_signed_marks(number)]
+        if not signed:
+            continue
+        line = f"{sign} {name}"
+        if any(number.marks[name] < number.seeds_known for number in signed):
+            line += " (k/n: in k of n seeds)"
+        if name == "diverged":
+            line += "; accuracy is counted as chance level"
+        yield f"{line}."
+    if any(number.lacks_seeds for number in numbers):
+        yield "(k/n) mean of only k of n seeds."
+    if any(number.differs for number in numbers):
+        yield f"{DIFFERENT_SIGN} differs from the published number by more than one point and more than seed noise."
+    if any(map(table.quotes, table.numbers.values())):
+        yield f"{QUOTED_SIGN} published result, not reproduced here."
+
+
+def _explain_differences(table: Table) -> Iterator[str]:
+    differences = table.differences.values()
+    if not (table.shows_differences and differences):
+        return
+    line = "vs: difference of the means"
+    if any(difference.interval for difference in differences):
+        line += f" [{INTERVAL_NAME} of the paired t-test]"
+    if any(difference.is_significant for difference in differences):
+        line += "; bold if significant"
+    if any(difference.ours is not None and difference.has_too_few_seeds for difference in differences):
+        line += f"; {TOO_FEW_SEEDS}"
+    yield f"{line}."
+    if any(difference.ours is not None and not difference.is_paired for difference in differences):
+        yield "(unpaired) the seeds differ, so any interval is from Welch's t-test."
+    if any(difference.interval and not difference.repeats_training for difference in differences):
+        yield "Significance is not assessed where the seeds repeat only the evaluation."
+
+
+def _explain_absence(number: CellNumber) -> str:
+    if number.status in ("failed", "outdated", "diverged", "not recorded"):
+        return number.status
+    if number.status == "stopped":
+        return "stopped early"
+    return "data not prepared" if number.commands or not number.seeds_required else "no result yet"

@@ -1,0 +1,1 @@
+"""Resolve, import and export the encoders that commands name."""

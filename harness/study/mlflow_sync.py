@@ -1,0 +1,243 @@
+"""Sync the results directory to MLflow: during training, before a report, and on request."""
+
+from __future__ import annotations
+
+import json
+import math
+import threading
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Sequence
+from concurrent.futures import Future
+from dataclasses import replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.experiment.definition import name_owner, read_saved
+from harness.config.find_files import EXPERIMENT_FILE
+from harness.config.saving import experiment_folder
+from harness.core.errors import ConfigError
+from harness.core.files import list_folder
+from harness.core.text import print_notice
+from harness.planning.plan import NeededRun, Plan
+from harness.planning.site import Site
+from harness.reporting.layouts.adapted_layout import add_paper_names
+from harness.study.report import UNSAVED_FOLDER
+from harness.study.search import recall_experiment
+from harness.study.sharing import pack_definitions
+from harness.tracking.mlflow.sqlite_file import find_sqlite_file
+from harness.tracking.records import FINISHED_STATES
+from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
+from harness.tracking.run_index import list_seeds, read_all_indexes, read_index
+
+if TYPE_CHECKING:
+    from harness.tracking.mlflow.client import Mlflow
+
+RUNS_PER_TURN = 16  # active runs to sync at a time, which limits the load on shared storage
+ROWS_PER_POLL = 4  # on average, for each active run, because sending rows takes CPU time from training
+REPORT_WAITING_S = 60.0  # after this timeout, a report uses the local records and leaves the sync for later
+STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
+TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
+
+Answer = TypeVar("Answer")
+
+
+def open_mlflow(site: Site) -> Mlflow:
+    from harness.tracking.mlflow.client import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
+
+    return Mlflow(site.tracking_uri, site.home)
+
+
+def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site) -> Results:
+    """Sync to MLflow and read the results back. If MLflow is unreachable, warn and use the local records."""
+    keys = [run.key for run in runs if run.status != "unreadable"]  # the command has already warned of these
+    results = read_results(site.runs, keys, warn=print_notice)
+    begun = [one for one in expansions if _has_begun(one, results)]
+    if not begun:
+        return results
+    mlflow = open_mlflow(site)
+    try:
+        results.copies = _wait_for(partial(_sync, mlflow, begun, results, site))
+        results.uri = site.tracking_uri
+    except (OSError, TrackingError) as error:
+        print_notice(f"{error}; reporting from {site.runs.path}, and `harness mlflow sync` updates MLflow later")
+    return results
+
+
+def send_files(expansions: Sequence[ExpandedTable], written: Iterable[Path], site: Site) -> None:
+    """Upload each experiment's current definition and report files as MLflow artifacts."""
+    mlflow = open_mlflow(site)
+    saved = [path for path in written if not path.is_relative_to(site.home / UNSAVED_FOLDER)]
+    try:
+        for expansion in expansions:
+            files = _pack_definition(expansion)
+            for path in saved:
+                if path.name.startswith(f"{expansion.name}.") and path.suffix in TABLE_ENDINGS:
+                    files[path.name] = path.read_bytes()
+            if files:
+                _wait_for(partial(mlflow.send_files, expansion, files))
+    except (OSError, TrackingError) as error:
+        print_notice(f"{error}; the current definitions and tables were not uploaded to MLflow")
+
+
+def sync_home(site: Site) -> int:
+    """Sync this results directory's experiments, whether indexed locally or in MLflow; return the row count."""
+    mlflow = open_mlflow(site)
+    results = read_results(site.runs, site.runs.keys(), warn=print_notice)
+    mlflow.tag_lost_rows(site.runs)
+    for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
+        try:
+            expansion = expand_experiment(recall_experiment(name, profile), profile)
+        except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
+            if name != name_owner(name):  # the best trials of its search are no longer known
+                mlflow.hide_experiment(profile, name)
+            continue
+        if _has_begun(expansion, results):
+            _sync(mlflow, [expansion], results, site)
+            folder = experiment_folder(replace(expansion.experiment, name=name_owner(name)), profile)
+            send_files([expansion], list_folder(folder), site)
+    return mlflow.rows_sent
+
+
+def update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
+    """Sync the results directory, and hide the `removed` experiments, which are given by profile and name."""
+    file = find_sqlite_file(site.tracking_uri)
+    try:
+        if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
+            sync_home(site)
+            for profile, name in removed:
+                open_mlflow(site).hide_experiment(profile, name)
+    except TrackingError as error:
+        print_notice(f"{error}; `harness mlflow sync` updates MLflow later")
+
+
+def _has_begun(expansion: ExpandedTable, results: Results) -> bool:
+    """Return whether there is anything to send. The evaluation of a diverged encoder has a result, but no run."""
+    if results.list_records(expansion.runs()):
+        return True
+    return any(results.seed_state(replicate) == "diverged" for replicate in expansion.replicates)
+
+
+def _sync(mlflow: Mlflow, expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, Copy]:
+    """Send the rows of experiments, and return the records that were read back."""
+    copies: dict[str, Copy] = {}
+    for asked in expansions:
+        copies |= mlflow.sync_experiment(_expand_definition(asked, site), asked, results, print_notice)
+    return copies
+
+
+def _wait_for(ask: Callable[[], Answer]) -> Answer:
+    """Call MLflow in a daemon thread, so that a hanging store cannot block a report or Ctrl-C."""
+    answer = Future[Answer]()
+
+    def work() -> None:
+        try:
+            answer.set_result(ask())
+        except Exception as error:
+            answer.set_exception(error)
+
+    threading.Thread(target=work, name="report", daemon=True).start()
+    try:
+        return answer.result(REPORT_WAITING_S)
+    except TimeoutError:
+        raise TrackingError("MLflow timed out") from None
+
+
+def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
+    """Return all cells and seeds of the experiment's current definition, even if the command selects only some."""
+    seeds = list_seeds(read_index(site.home, asked.profile, asked.name)).union(asked.seeds)
+    try:
+        saved = read_saved(asked.name)
+        experiment = saved.with_setup(asked.profile) if saved else asked.experiment
+        experiment = replace(experiment, precision=asked.experiment.precision)
+        # include extra seeds that commands requested, but not lower seeds, which a search may have used for selection
+        later_seeds = [seed for seed in seeds if seed > max(experiment.seeds)]
+        return add_paper_names(expand_experiment(experiment, asked.profile, also=later_seeds))
+    except ConfigError:  # the saved definition is damaged, or does not fit this profile
+        return asked
+
+
+def _pack_definition(expansion: ExpandedTable) -> dict[str, bytes]:
+    """Return the definition of a saved experiment for `--from`, and its human-readable YAML file."""
+    definition = pack_definitions([expansion.name]).get(expansion.name)
+    if definition is None:
+        return {}
+    yaml = json.loads(definition)["files"][EXPERIMENT_FILE]
+    return {DEFINITION_FILE: definition.encode(), EXPERIMENT_FILE: yaml.encode("latin-1")}
+
+
+class BackgroundSync:
+    """Syncs a plan's runs to MLflow while they are running, and warns once per MLflow outage.
+
+    The runs in `begun` are polled round-robin until their final state has been sent. The report syncs the rest.
+    A run has one row for each cell that shares it, so the progress of a widely shared run is sent less often.
+    """
+
+    def __init__(self, site: Site, plan: Plan, begun: Container[str], every_seconds: float = 10.0) -> None:
+        self._site = site
+        self._begun = begun
+        self._every_seconds = every_seconds
+        self._mlflow = open_mlflow(site)
+        self._expansions = plan.expansions
+        self._waiting = [run.key for run in plan.missing]
+        self._polls = Counter[tuple[str, str | None]]()  # by run key and state, so a new state is sent at once
+        self._periods = {run.key: math.ceil(len(run.cells) / ROWS_PER_POLL) for run in plan.missing}
+        self._warnings: set[str] = set()
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._work, name="sync", daemon=True)
+
+    def __enter__(self) -> BackgroundSync:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._stop.set()
+        self._thread.join(STOP_TIMEOUT_S)
+
+    @cached_property
+    def _definitions(self) -> list[ExpandedTable]:
+        return [_expand_definition(one, self._site) for one in self._expansions]
+
+    def send(self) -> None:
+        """Sync the next group of runs."""
+        polled = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
+        records = self._site.runs.read_all(polled, self._warn_once)
+        states = {key: records[key].state if key in records else None for key in polled}
+        due = {key for key, state in states.items() if self._polls[key, state] % self._periods[key] == 0}
+        for defined, expansion in zip(self._definitions, self._expansions, strict=True):
+            for replicate in expansion.replicates:
+                if self._stop.is_set():
+                    return
+                if not due.isdisjoint(replicate.keys):
+                    asked = replace(expansion, replicates=(replicate,))
+                    self._mlflow.send_rows(defined, asked, self._site.runs, self._warn_once)
+        self._polls.update(states.items())
+        for key in polled:
+            self._waiting.remove(key)
+            if states[key] not in FINISHED_STATES:
+                self._waiting.append(key)
+
+    def _warn_once(self, line: str) -> None:
+        if line not in self._warnings:
+            self._warnings.add(line)
+            print_notice(line)
+
+    def _work(self) -> None:
+        is_down = False
+        has_definitions = False
+        while not self._stop.wait(self._every_seconds):
+            try:
+                if not has_definitions:  # this also hides the rows of earlier definitions
+                    _sync(self._mlflow, self._expansions, Results(self._site.runs), self._site)
+                    send_files(self._expansions, (), self._site)
+                    has_definitions = True
+                self.send()
+                is_down = False
+            except TrackingError as error:
+                if not is_down:
+                    print_notice(f"{error}; results are kept in {self._site.runs.path} and will be sent later")
+                is_down = True
+            except OSError as error:  # shared storage fails now and then, and the next attempt usually succeeds
+                self._warn_once(f"{self._site.runs.path} cannot be read at the moment ({error}); trying again")

@@ -1,0 +1,1 @@
+"""Try each type of run in a study for a few steps."""

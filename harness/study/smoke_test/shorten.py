@@ -1,0 +1,93 @@
+"""Shorten the runs of tables to a few steps each, for a smoke test that finds problems early.
+
+Runs that differ only in numbers such as the learning rate are replaced by the same short run.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable, ReplacedSetting
+from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
+from harness.specs.run_key import flatten_settings, run_key, to_json_value
+
+# shown below the tables of a smoke test
+_SMOKE_TEST_NOTE = (ReplacedSetting("smoke test", None, "a few steps on a subset of the images"),)
+_LENGTH_SETTINGS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
+_IDENTITY_SETTINGS = ("seed", "subject", "candidates")
+
+
+def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
+    """Return the tables with every run replaced by a representative short run."""
+    encoders: dict[str, EncoderSpec] = {}
+    evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
+
+    def shorten(replicate: CellReplicate) -> CellReplicate:
+        encoder = encoders.setdefault(_smoke_test_signature(replicate.encoder), replicate.encoder.for_smoke_test())
+        key = run_key(encoder)
+        evaluation = replicate.evaluation.for_smoke_test()
+        candidates = replicate.candidates
+        # in a cell without an evaluation, both keys refer to the pretraining run
+        if replicate.evaluation_key != replicate.encoder_key:
+            signatures = [_smoke_test_signature(run) for run in (replicate.evaluation, *candidates[:1])]
+            signature = f"{encoder.kind} {encoder.architecture} {encoder.cost_name} {signatures}"
+            short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
+            evaluation, candidates = evaluations.setdefault(signature, short)
+        return replace(
+            replicate,
+            encoder=encoder,
+            encoder_key=key,
+            evaluation=evaluation,
+            evaluation_key=run_key(evaluation),
+            candidates=candidates,
+            replaced=_SMOKE_TEST_NOTE,
+        )
+
+    return [replace(expansion, replicates=tuple(map(shorten, expansion.replicates))) for expansion in expansions]
+
+
+def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[ExpandedTable]) -> dict[str, str]:
+    """Map the key of each short run to the key of one of the full runs that it replaces."""
+    full_keys: dict[str, str] = {}
+    for short_table, full_table in zip(short, full, strict=True):
+        for short_runs, full_runs in zip(short_table.replicates, full_table.replicates, strict=True):
+            full_keys[short_runs.encoder_key] = full_runs.encoder_key
+            for candidate in short_runs.keys[1:-1]:
+                full_keys[candidate] = full_runs.keys[1]
+            full_keys[short_runs.evaluation_key] = full_runs.evaluation_key
+    return full_keys
+
+
+def _smoke_test_signature(spec: Spec) -> str:
+    """Return a string that is equal for two runs if a single short run can test both.
+
+    The string contains the run's settings, except its length, its seed and the keys of other runs. For floating-point
+    settings, it records only whether the value is 0.
+    """
+    settings = flatten_settings(to_json_value(spec))
+    ignored = _LENGTH_SETTINGS + _IDENTITY_SETTINGS
+    return json.dumps([(name, _reduce_floats(value)) for name, value in settings if name.split(".")[-1] not in ignored])
+
+
+def _reduce_floats(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_reduce_floats(item) for item in value]
+    return value != 0 if isinstance(value, float) else value
+
+
+def _short_evaluation(
+    evaluation: RunSpec, candidates: Sequence[RunSpec], subject: str
+) -> tuple[RunSpec, tuple[RunSpec, ...]]:
+    """Shorten an evaluation of the encoder `subject`.
+
+    An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
+    """
+    short = replace_settings(evaluation.for_smoke_test(), subject=subject)
+    if not candidates:
+        return short, ()
+    ends = dict.fromkeys((candidates[0], candidates[-1]))
+    kept = tuple(replace_settings(run.for_smoke_test(), subject=subject) for run in ends)
+    return replace_settings(short, candidates=tuple(map(run_key, kept))), kept

@@ -1,0 +1,1 @@
+"""Copy the records to MLflow, and read them back."""

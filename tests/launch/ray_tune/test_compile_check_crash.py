@@ -1,0 +1,85 @@
+"""Check on a real Ray that a crash or a hang in the check of torch.compile ends with an explanation."""
+
+from __future__ import annotations
+
+import ctypes
+import resource
+import signal
+import socket
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.execution.context import RunContext
+from harness.launch.driver import TrialSetup
+from harness.planning.gpus import ClusterGpus
+from harness.tracking.records import RunsFolder
+from tests.support.messages import mentions, raises_naming
+
+pytest.importorskip("ray.tune")
+import ray
+
+from harness.launch.ray_tune import sweep as tune
+from harness.launch.ray_tune import watchdog
+
+pytestmark = [pytest.mark.slow, pytest.mark.ray]
+
+
+def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
+    place: RunContext, runs: RunsFolder, tmp_path: Path
+) -> None:
+    def plant_crash() -> None:
+        def launch_kernel(*_: object) -> None:
+            ctypes.string_at(0)
+
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        sys.modules["harness.launch.ray_tune.trial"] = SimpleNamespace(check_compiled_code=launch_kernel)
+
+    key = "0123456789abcdef"
+    log = runs.log_file(key)
+    log.parent.mkdir(parents=True)
+    said = list[str]()
+    options = {"include_dashboard": False, "runtime_env": {"worker_process_setup_hook": plant_crash}}
+    with (
+        ray.init(address="local", num_cpus=1, num_gpus=1, **options),
+        raises_naming(ConfigError, socket.gethostname(), "Segmentation fault", log),
+    ):
+        tune._check_compiled_code([key], TrialSetup(place, tmp_path, {}), ClusterGpus(1), said.append)
+    assert mentions("\n".join(said), "launch_kernel")
+    assert log.read_text().count("Fatal Python error") == 1, "Ray must not repeat the check"
+
+
+def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
+    place: RunContext, runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hung = tmp_path / "hung"
+
+    def plant_hang() -> None:
+        def launch_kernel(*_: object) -> None:
+            hung.touch()
+            while True:
+                signal.pause()
+
+        sys.modules["harness.launch.ray_tune.trial"] = SimpleNamespace(check_compiled_code=launch_kernel)
+
+    def poll_once_hung(self: watchdog.Watchdog) -> None:
+        if hung.exists():  # so that a slow start is never taken for the hang
+            poll(self)
+
+    poll = watchdog.Watchdog.poll
+    monkeypatch.setattr(watchdog.Watchdog, "poll", poll_once_hung)
+    monkeypatch.setattr(watchdog, "POLL_INTERVAL_S", 0.1)
+    monkeypatch.setattr(watchdog, "COMPILE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(watchdog, "SIGNAL_WAIT_S", None)
+    log = runs.log_file("0123456789abcdef")
+    log.parent.mkdir(parents=True)
+    options = {"include_dashboard": False, "runtime_env": {"worker_process_setup_hook": plant_hang}}
+    with (
+        ray.init(address="local", num_cpus=1, num_gpus=1, **options),
+        raises_naming(ConfigError, socket.gethostname(), log, "HARNESS_COMPILE=0"),
+    ):
+        tune._check_compiled_code([log.parent.name], TrialSetup(place, tmp_path, {}), ClusterGpus(1), print)
+    assert mentions(log.read_text(), "launch_kernel")

@@ -1,0 +1,211 @@
+"""Check what a trial reports to Ray Tune, and which failures it leaves to the searcher's retries."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock, patch
+
+import pytest
+import torch
+from torch.distributed import DistNetworkError
+
+from harness.core.errors import PROCESS_DIED, ConfigError, FaultyGpuError
+from harness.core.files import write_json
+from harness.evaluation.linear.spec import LinearSpec
+from harness.execution.active_run import assign_ranks
+from harness.execution.context import RunContext
+from harness.launch.driver import TrialSetup
+from harness.planning.gpus import Resources
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.attempts import Attempt
+from harness.tracking.code_version import current_commit
+from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
+from tests.support.messages import mentions, raises_naming
+from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
+from tests.support.written_runs import TOP1, VALID_TOP1, write_run
+
+pytest.importorskip("ray.tune")
+from ray.exceptions import ActorDiedError
+
+from harness.launch.ray_cluster import package_versions
+from harness.launch.ray_train.trainer import RunInterruptedError, find_cause
+from harness.launch.ray_tune import trial
+
+Reports = list[dict[str, Any]]
+
+
+@pytest.fixture
+def reports(monkeypatch: pytest.MonkeyPatch) -> Reports:
+    reported: Reports = []
+    monkeypatch.setattr(trial.tune, "report", reported.append)
+    return reported
+
+
+@pytest.fixture
+def setup(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TrialSetup:
+    monkeypatch.setattr("ray.get_runtime_context", lambda: Mock(get_node_id=lambda: "this node"))
+    return TrialSetup(replace(place, commit="before a pull"), tmp_path, package_versions())
+
+
+@pytest.fixture
+def config(runs: RunsFolder, tiny: tuple[PretrainSpec, LinearSpec]) -> dict[str, Any]:
+    resources = asdict(Resources(workers=1, cpus=1, gpu=0.0))
+    key = write_spec(runs, tiny[0])
+    config = {"name": "tiny", "key": key, "rivals": "", "updates": int(tiny[0].updates)}
+    return config | {"resources": resources, "companions": []}
+
+
+@pytest.mark.slow
+def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
+    config: dict[str, Any], setup: TrialSetup, reports: Reports, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trial, "MIN_POLL_S", 0.001)
+    config["rivals"] = "mine:byol:0"
+    setup.stop_file(config["key"]).touch()
+    trial.run_trial(config, setup)
+    assert reports[-1] == {"state": "interrupted"}
+    record = runs.read(config["key"])
+    assert (record.state, record.rivals) == ("stopped", "mine:byol:0")
+
+    setup.stop_file(config["key"]).unlink()
+    reports.clear()
+    trial.run_trial(config, setup)
+    assert reports[-1]["state"] == "done"
+    logged = {
+        point.step: point.metrics for point in MetricLog(runs.attempt_folder(config["key"]) / "spool.jsonl").read()
+    }
+    reported = [report for report in reports if "update" in report]
+    assert [report["update"] for report in reported] == list(logged), "the whole curve, and each step once"
+    assert all(report.items() >= logged[report["update"]].items() for report in reported)
+    assert [report["tenths"] for report in reported if "pretrain.knn_valid" in report][-8:] == [*range(3, 11)]
+    assert runs.read(config["key"]).commit.partition("+")[0] == current_commit().partition("+")[0]
+
+
+def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_score_but_no_test_score(
+    config: dict[str, Any],
+    setup: TrialSetup,
+    reports: Reports,
+    runs: RunsFolder,
+    tiny: tuple[PretrainSpec, LinearSpec],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    write_run(runs, tiny[1], results={VALID_TOP1: 80.0, TOP1: 79.0})
+    monkeypatch.setattr(trial, "execute_run", lambda key, *_: runs.read(key))
+    trial.run_trial(config | {"key": write_spec(runs, tiny[1])}, setup)
+    assert [report["update"] for report in reports if "linear.loss" in report] == [1, 2, 3]
+    assert reports[-1] == {"state": "done", "error": None, VALID_TOP1: 80.0}
+
+
+def test_a_run_of_another_process_is_no_failure(
+    config: dict[str, Any], setup: TrialSetup, reports: Reports, hold: Callable[[str], Attempt]
+) -> None:
+    hold(config["key"])
+    trial.run_trial(config, setup)
+    assert reports[-1] == {"state": "interrupted"}
+
+
+def test_a_running_trial_reports_the_node_of_each_worker(
+    config: dict[str, Any],
+    setup: TrialSetup,
+    reports: Reports,
+    hold: Callable[[str], Attempt],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def train(*_: object) -> dict[str, str]:
+        write_json(setup.placement_file("trial"), {"nodes": ["a", "b"]})
+        hold(config["key"])
+        return {"state": "done"}
+
+    config["resources"]["workers"] = 2
+    monkeypatch.setattr(trial, "train_with_workers", train)
+    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
+    trial.run_trial(config, setup)
+    assert {"state": "running", "nodes": ["a", "b"]} in reports
+
+
+@pytest.mark.parametrize("line", ["breakpoint()", "import pdb; pdb.set_trace()"])
+def test_a_breakpoint_fails_without_a_retry(
+    line: str, config: dict[str, Any], setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trial, "execute_run", lambda *_: exec(compile(line, "mine.py", "exec")))
+    trial.run_trial(config, setup)
+    assert reports[-1]["state"] == "failed"
+    assert re.search(r"mine\.py\D+1\b", reports[-1]["error"])
+
+
+def test_any_other_error_ends_the_process(
+    config: dict[str, Any], setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trial, "execute_run", Mock(side_effect=RuntimeError("CUDA error")))
+    with pytest.raises(RuntimeError):
+        trial.run_trial(config, setup)
+    assert reports[-1] == {"state": "failed", "error": "RuntimeError: CUDA error"}
+
+
+def test_no_run_starts_on_a_node_that_differs_from_the_driver(
+    config: dict[str, Any], setup: TrialSetup, reports: Reports
+) -> None:
+    unsuitable = {
+        "0.0.1": replace(setup, versions=setup.versions | {"torch": "0.0.1"}),
+        "/no/data": replace(setup, context=replace(setup.context, data="/no/data")),
+        "/no/home": replace(setup, folder=Path("/no/home")),
+    }
+    for named, there in unsuitable.items():
+        with pytest.raises(ConfigError):
+            trial.run_trial(config, there)
+        assert (reports[-2]["nodes"], reports[-1]["state"]) == (["this node"], "failed")
+        assert named in reports[-1]["error"]
+
+
+def fake_trainer(work: Callable[..., Any], train_loop_config: Any, scaling_config: Any, **_options: Any) -> Mock:
+    """Replace Ray Train by its second worker, which has a GPU only if the run has asked for one."""
+    has_gpu = scaling_config.use_gpu and scaling_config.resources_per_worker.get("GPU")
+    with patch("ray.train.torch.get_device", lambda: torch.device("cuda:1" if has_gpu else "cpu")):
+        return Mock(fit=Mock(return_value=SimpleNamespace(return_value=work(train_loop_config))))
+
+
+@pytest.mark.parametrize(
+    ("workers", "gpu", "device"),
+    [(1, 1.0, "cuda:0"), (1, 0.5, "cuda:0"), (1, 0, "cpu"), (2, 1.0, "cuda:1"), (2, 0, "cpu")],
+)
+@pytest.mark.usefixtures("reports")
+def test_a_run_trains_on_the_device_that_it_was_given(
+    workers: int, gpu: float, device: str, config: dict[str, Any], setup: TrialSetup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config |= {"resources": asdict(Resources(workers=workers, cpus=1, gpu=gpu)), "one_node": True, "avoided_nodes": []}
+    monkeypatch.setattr("ray.train.torch.TorchTrainer", fake_trainer)
+    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
+    monkeypatch.setattr(trial, "gc", Mock())  # collecting all garbage takes long
+    monkeypatch.setattr(trial, "require_gpu", Mock())
+    monkeypatch.setattr(trial, "execute_run", execute := Mock(return_value=Mock(kind="pretrain")))
+    trial.run_trial(config, setup)
+    key, context, *_ = execute.call_args.args
+    assert assign_ranks(read_spec(RunsFolder(Path(context.runs)), key), context).device == torch.device(device)
+
+
+@pytest.mark.parametrize("device", ["cuda:0", "cpu"], ids=["alone", "as Ray Train names it"])
+def test_a_run_whose_gpu_is_unusable_is_refused(
+    device: str, setup: TrialSetup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    install_old_driver(tmp_path, monkeypatch)
+    with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
+        trial.check_worker(Resources(workers=1, cpus=1, gpu=1.0), setup, device)
+
+
+def test_broken_connections_do_not_hide_the_cause_of_a_failure() -> None:
+    broken = {0: DistNetworkError("reset"), 1: RuntimeError("[gloo/transport/tcp/pair.cc] Connection closed")}
+    nodes = ["a", "b", "c"]
+    assert find_cause(broken | {2: ValueError("a batch of 3")}, nodes).args == ("ValueError: a batch of 3", ["c"])
+    reason, blamed = find_cause(broken | {2: ActorDiedError()}, nodes).args
+    assert (mentions(reason, 2, PROCESS_DIED), blamed) == (True, ["c"])
+    assert find_cause(broken, nodes).args == ("DistNetworkError: reset", nodes)
+    assert isinstance(find_cause(broken | {2: RunInterruptedError()}, nodes), RunInterruptedError)
+
+
+def test_a_faulty_gpu_is_blamed_on_its_node_whichever_rank_reports_it() -> None:
+    assert find_cause({0: FaultyGpuError("wrong numbers", [2])}, ["a", "b", "c"]).args == ("wrong numbers", ["c"])

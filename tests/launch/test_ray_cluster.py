@@ -1,0 +1,124 @@
+"""Check the connection to Ray: problems are reported within seconds, in one sentence."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from pathlib import Path
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.planning.gpus import Resources
+from harness.planning.machines import GPU_MEMORY_KEY
+from tests.support.messages import mentions, raises_naming
+
+pytest.importorskip("ray")
+
+from harness.launch import ray_cluster as cluster
+from harness.launch.ray_cluster import connect_to_ray
+
+
+def test_a_closed_port_is_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a closed port is reported without calling Ray, which would retry for minutes."""
+    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{free.getsockname()[1]}"  # the port is taken, but nobody listens there
+        with raises_naming(ConfigError, "RAY_ADDRESS", address, "Connection refused"), connect_to_ray(address):
+            pass
+
+
+@pytest.mark.parametrize("said", [b"", b"SSH-2.0-OpenSSH_9.2\r\n"], ids=["a dead tunnel", "another service"])
+def test_another_service_than_ray_is_reported_at_once(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+
+        def answer() -> None:
+            connection, _ = server.accept()
+            connection.sendall(said)
+            connection.close()
+
+        threading.Thread(target=answer, daemon=True).start()
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        with raises_naming(ConfigError, "RAY_ADDRESS", address) as raised, connect_to_ray(address):
+            pass
+    assert isinstance(raised.value.__context__, OSError)
+
+
+def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    tried: list[tuple[object, float]] = []
+
+    def swallowed(address: object, timeout: float) -> None:
+        tried.append((address, timeout))
+        raise TimeoutError("timed out")
+
+    monkeypatch.setattr(cluster.socket, "create_connection", swallowed)
+    with raises_naming(ConfigError, "RAY_ADDRESS", "head:6379", "timed out"), connect_to_ray("head:6379"):
+        pass
+    assert tried == [(("head", 6379), cluster.CONNECT_TIMEOUT_S)]
+    assert cluster.CONNECT_TIMEOUT_S <= 6
+
+
+@pytest.mark.parametrize("address", ["head", "head:", ":6379", "head:port", "head:99999"])
+def test_a_malformed_address_is_refused(address: str) -> None:
+    with raises_naming(ConfigError, "RAY_ADDRESS", address) as raised, connect_to_ray(address):
+        pass
+    assert raised.value.__context__ is None, "no connection may be tried"
+
+
+def test_the_ray_client_is_refused() -> None:
+    """Check that ray:// addresses are refused: the sweep would run without this process's terminal and signals."""
+    with raises_naming(ConfigError, "ray://***@head:10001", 6379), connect_to_ray("ray://user:secret@head:10001"):
+        pass
+
+
+@pytest.mark.parametrize("busy", [1, cluster.START_ATTEMPTS])
+def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    begun: list[str] = []
+
+    folders = set[Path]()
+
+    def init(address: str, _temp_dir: str, **_options: object) -> None:
+        begun.append(address)
+        folders.add(Path(_temp_dir).parent)
+        if len(begun) <= busy:
+            raise Exception("The current node timed out during startup. This could happen")  # Ray's real message
+
+    monkeypatch.setattr(cluster.ray, "init", init)
+    monkeypatch.setattr(cluster.ray, "shutdown", lambda: None)
+    if busy == cluster.START_ATTEMPTS:
+        with raises_naming(ConfigError, cluster.START_ATTEMPTS), connect_to_ray(None):
+            pass
+        folders.pop().rmdir()  # it was kept, because Ray's logs say why it did not start
+    else:
+        with connect_to_ray(None):
+            pass
+    assert begun == ["local"] * min(busy + 1, cluster.START_ATTEMPTS)
+
+
+@pytest.mark.parametrize(
+    ("cpus", "gpu", "places"),
+    [(4, 1.0, 5), (8, 1.0, 3), (1, 0.3, 18), (5, 0.0, 7)],
+    ids=["GPUs", "cores", "shares", "CPUs"],
+)
+def test_a_run_is_refused_if_its_workers_fit_on_no_nodes(cpus: int, gpu: float, places: int) -> None:
+    nodes = [{"CPU": 16, "GPU": 2}, {"CPU": 14, "GPU": 4}, {"CPU": 10}]
+    cluster.check_resources_fit(nodes, [Resources(workers=places, cpus=cpus, gpu=gpu)])
+    with raises_naming(ConfigError, places, places + 1, "HARNESS_DEVICES"):
+        cluster.check_resources_fit(nodes, [Resources(workers=places + 1, cpus=cpus, gpu=gpu)])
+
+
+def test_gpus_without_cores_are_named() -> None:
+    nodes = [{"CPU": 16, "GPU": 8}]
+    assert cluster.describe_idle_gpus(nodes, threads=2) is None
+    assert mentions(cluster.describe_idle_gpus(nodes, threads=7)[0], 6, 8), "6 of the 8 GPUs get no cores"
+
+
+def test_a_node_with_smaller_gpus_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster, "name_hosts", ", ".join)
+    nodes = {"head": {"CPU": 8.0}, "a100": {"GPU": 8.0, GPU_MEMORY_KEY: 80.0}, "h100": {GPU_MEMORY_KEY: 79.0}}
+    assert cluster.describe_small_gpus(nodes) is None
+    warning = cluster.describe_small_gpus(nodes | {"desktop": {"GPU": 2.0, GPU_MEMORY_KEY: 24.0}})
+    assert mentions(warning, "desktop", 24, 80)
+    assert not any(mentions(warning, node) for node in nodes)

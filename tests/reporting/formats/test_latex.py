@@ -1,0 +1,225 @@
+"""Check the LaTeX of tables by parsing it and by compiling it with pdflatex."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.reporting.formats.latex import (
+    LATEX_PACKAGES,
+    escape_latex,
+    name_cited_works,
+    render_latex,
+    render_number_macros,
+)
+from harness.reporting.formats.table_files import write_table
+from harness.reporting.layouts.table_layout import Row, cells_by_group, table_layout_ids
+from harness.reporting.table import Table, take_papers_shape
+from tests.reporting.conftest import TOP1, layout_of
+from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
+from tests.support.messages import mentions, raises_naming
+from tests.support.tiers import soak_except
+
+Build = Callable[..., Table]
+SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § Δ ≈ ≠ ² ✓ 1e-06'
+
+
+def compile_paper(
+    folder: Path, body: str, options: str = "", packages: str = LATEX_PACKAGES, passes: int = 1, check: bool = True
+) -> CompiledDocument:
+    preamble = f"\\documentclass[{options}]{{article}}\\usepackage{{{packages}}}"
+    (folder / "main.tex").write_text(f"{preamble}\n\\begin{{document}}\n{body}\n\\end{{document}}\n")
+    return compile_latex(folder / "main.tex", passes, bibtex="\\bibliography{" in body, check=check)
+
+
+def read_rows(latex: str) -> list[list[str]]:
+    """Return the cells of each row below the headings, of all tabulars."""
+    bodies = "".join(re.findall(r"\\midrule(.*?)\\bottomrule", latex, re.DOTALL))
+    rows = re.findall(r"(?m)^(?! *\\multicolumn)(.*) \\\\$", bodies)
+    return [list(map(str.strip, row.split(" & "))) for row in rows]
+
+
+def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row]) -> Table:
+    """Return a table with a row for each of these labels, which all show the number of BYOL."""
+    rows = tuple({**row, "cell": "byol"} for row in labels)
+    layout = replace(table.layout, table=name, name=f"table{name}", columns=columns, rows=rows)
+    return replace(table, layout=layout, numbers={("byol", TOP1): table.numbers["byol", TOP1]})
+
+
+def test_our_numbers_alone_have_the_papers_shape(example: Build) -> None:
+    latex = render_latex(take_papers_shape(example("22", "complete")))
+    assert [len(row) for row in read_rows(latex)] == [1 + 5] * 5
+
+
+def test_only_the_view_that_needs_it_takes_both_columns(example: Build) -> None:
+    table = example("16", "complete")
+    assert "\\begin{table*}" in render_latex(table)
+    assert "\\begin{table}" in render_latex(take_papers_shape(table))
+
+
+@pytest.mark.parametrize("label", ["[64, 32]", "*", "a\n\nb"])
+def test_a_label_neither_continues_the_line_break_above_nor_ends_a_paragraph(table: Build, label: str) -> None:
+    made = with_rows(table(), "odd", {"a": "Label"}, [{"a": "first"}, {"a": label}])
+    assert not re.search(r"\n *[\[*\n]", render_latex(replace(made, layout=replace(made.layout, caption=label))))
+
+
+def test_merged_labels_are_printed_once(example: Build) -> None:
+    rows = read_rows(render_latex(example("14a", "none")))
+    assert [row[0] for row in rows] == ["1", "", "", "2", "", "", "3", "", ""]
+
+
+@pytest.mark.soak
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+def test_all_tables_stay_inside_the_margins(example: Build, tmp_path: Path, profile: str, options: str) -> None:
+    inputs = []
+    for name in table_layout_ids():
+        write_table(example(name, "partial", profile), tmp_path)
+        inputs.append(f"\\input{{table{name}}}\\input{{table{name}.ours}}\\clearpage")
+    paper = compile_paper(tmp_path, "\n".join(inputs), options)
+    assert not paper.overfull
+    labels = re.findall(r"\\newlabel\{tab:(\w+)\}", (tmp_path / "main.aux").read_text())
+    assert labels == table_layout_ids()
+
+
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", soak_except(["onecolumn", "twocolumn"], "twocolumn"))
+def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Path, options: str) -> None:
+    special = with_rows(table(), "special", {"a": SPECIAL}, [{"a": text} for text in (SPECIAL, "[1]", "*", "x" * 200)])
+    settings = {f"s{number}": f"optimizer.weight_decay_{number}" for number in range(12)}
+    write_table(replace(special, layout=replace(special.layout, caption=SPECIAL)), tmp_path)
+    write_table(with_rows(table(), "wide", settings, [dict.fromkeys(settings, 1.234e-06)] * 3), tmp_path)
+    paper = compile_paper(tmp_path, "\\input{tablespecial.numbers}\\input{tablespecial}\\input{tablewide}", options)
+    assert not paper.overfull
+
+
+@pytest.mark.soak
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+def test_no_row_of_a_long_table_runs_off_the_page(table: Build, tmp_path: Path, options: str) -> None:
+    names = [f"trial {number}" for number in range(100)]
+    write_table(with_rows(table(), "long", {"a": "Trial"}, [{"a": name} for name in names]), tmp_path)
+    assert [row[0] for row in read_rows((tmp_path / "tablelong.tex").read_text())][:100] == names
+    assert not compile_paper(tmp_path, "\\input{tablelong}", options).overfull
+
+
+@pytest.mark.parametrize(
+    ("text", "latex"),
+    [
+        ("Table 5-a: -0.6 to -1, ResNet-50, --", "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"),
+        ("1e-06 or 1.5e-06", "$10^{-6}$ or $1.5\\cdot10^{-6}$"),
+        ("commit 12e4567", "commit 12e4567"),
+        ("Hénaff Ω 中", "H\\'{e}naff $\\Omega$ [U+4E2D]"),
+    ],
+)
+def test_minus_signs_powers_and_foreign_letters_are_typeset(text: str, latex: str) -> None:
+    assert escape_latex(text) == latex
+
+
+@pytest.mark.parametrize("name", table_layout_ids())
+def test_quoted_methods_are_cited(name: str) -> None:
+    layout = layout_of(name)
+    shown = set()
+    for row in layout.rows:
+        for group, cell in cells_by_group(row).items():
+            texts = {*(row.get(column) for column in layout.columns), group and layout.groups[group].title}
+            shown |= texts
+            assert cell not in layout.quoted or texts & layout.citations.keys(), cell
+    assert shown >= layout.citations.keys()
+    assert {key for keys in layout.citations.values() for key in keys} <= name_cited_works().keys()
+
+
+@pytest.mark.browser
+@needs_pdflatex
+def test_a_wide_table_takes_both_columns_and_citations_resolve(example: Build, tmp_path: Path) -> None:
+    for name in ("1a", "12"):
+        write_table(example(name, "complete"), tmp_path / "some folder")
+    body = (
+        "\\AddToHook{env/table/begin}{\\typeout{TAKES one}}\\AddToHook{env/table*/begin}{\\typeout{TAKES both}}"
+        "\\input{some folder/table1a}\\input{some folder/table12}\\ref{tab:12}"
+        "\\bibliographystyle{plainnat}\\bibliography{harness}"
+    )
+    (tmp_path / "some folder" / "harness.bib").rename(tmp_path / "harness.bib")
+    paper = compile_paper(tmp_path, body, "twocolumn", f"{LATEX_PACKAGES},natbib", passes=3)
+    assert re.findall(r"TAKES (\w+)", paper.log) == ["one", "both"]
+    assert "undefined" not in paper.log
+    assert not paper.overfull
+    assert "harness:misra2019" in (tmp_path / "main.bbl").read_text()
+
+
+def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
+    made = table()
+    assert made.numbers["byol", TOP1].verdict
+    text = render_number_macros(made)
+    assert "{5b}{byol}{top1}{72.5}{0.2}{72.5}{--}" in text
+    assert "{5b}{pred_online_beta0}{top1}{0.2}{0.1}{0.3}{--}" in text
+    assert "{5b}{pred_online_beta0}{top1}{$\\dagger$}{collapsed}" in text
+    assert "{5b}{nopred_ema_beta1}{top1}{70.8}" in text
+    _, meaning = text.split("{5b}{nopred_ema_beta1}{top1}{(2/3)}")
+    assert mentions(meaning.splitlines()[0], 2, 3)
+    assert "definemarks{5b}{byol}" not in text
+
+
+@pytest.mark.browser
+@needs_pdflatex
+def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path) -> None:
+    write_table(table(), tmp_path)
+    cells = ("byol", "pred_online_beta0", "pred_online_beta0", "nopred_ema_beta1")
+    calls = "".join(f"\\harnessnumber{{5b}}{{{cell}}}{{top1}}/" for cell in cells)
+    body = (
+        f"\\input{{table5b.numbers}}\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 {calls}"
+        "\\harnessmarks{5b}{nopred_ema_beta1}{top1}/\\harnessmarks{5b}{byol}{top1}/"
+    )
+    log = compile_paper(tmp_path, body).log
+    assert "72.5/0.2/0.2/70.8/(2/3)//" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", log, re.MULTILINE))
+    (warning,) = re.findall(r"Package harness Warning: (.*)", log)
+    assert mentions(warning, "{5b}{pred_online_beta0}{top1}", "collapsed", "\\harnessmarks")
+
+
+@pytest.mark.browser
+@needs_pdflatex
+def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
+    table: Build, example: Build, tmp_path: Path
+) -> None:
+    write_table(table(), tmp_path)
+    write_table(example("17", "none"), tmp_path)
+    calls = (
+        "\\harnessnumber{5b}{pred_ema_beta1}{top1}/\\harnesshalfrange{5b}{pred_ema_beta1}{top1}/"
+        "$\\harnesspaper{17}{byol_crop_only}{top1}$/\\harnesspaperhalfrange{17}{byol_crop_only}{top1}"
+    )
+    body = (
+        f"\\input{{table5b.numbers}}\\input{{table17.numbers}}\\section{{{calls}}}"
+        "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 "
+        "\\harnessnumber{5b}{by_ol}{top1}"
+    )
+    paper = compile_paper(tmp_path, body, check=False)
+    assert "70.5/0.5/59.4/0.3" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", paper.log, re.MULTILINE))
+    (unknown,) = paper.errors
+    assert mentions(unknown, "harness", "{5b}{by_ol}{top1}")
+
+
+@pytest.mark.soak
+@pytest.mark.browser
+@needs_pdflatex
+def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
+    write_table(table(), tmp_path)
+    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 @\\input table5b.numbers \\input table5b @"
+    _, between, _ = re.split(r"\\OT1/\S+ @\n", compile_paper(tmp_path, body).log)
+    assert "\\glue" not in between
+
+
+def test_any_source_may_be_named_but_an_unknown_citation_is_refused(table: Build) -> None:
+    made = table()
+    source = "Doe et al. 2031 (arXiv 3101.00001), Table 2"
+    assert source in render_latex(replace(made, layout=replace(made.layout, source=source)))
+    with raises_naming(ConfigError, "5b", "doe2031", "references.bib"):
+        render_latex(replace(made, layout=replace(made.layout, citations={"SimCLR": ("doe2031",)})))

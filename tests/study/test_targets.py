@@ -1,0 +1,82 @@
+"""Test how the names on the command line select tables, figures and cells."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.config.experiment.definition import table_ids
+from harness.core.errors import ConfigError
+from harness.reporting.figures.papers import FIGURES
+from harness.reporting.layouts.table_layout import table_layout_ids
+from harness.study.inputs import Importer
+from harness.study.study import Study
+from harness.study.targets import read_targets
+from tests.support.messages import mentions, raises_naming
+
+pytestmark = pytest.mark.usefixtures("elsewhere")
+
+
+@pytest.mark.parametrize(
+    ("names", "tables", "figures"),
+    [
+        (["5b"], ["5b"], []),
+        (["table14", "14a", "figure3"], ["14a", "14b"], ["3a", "3b"]),
+        (["table1"], ["1a", "1b"], []),
+        (["figureraft4", "raft1"], ["raft1"], ["raft4"]),
+        (["figures", "6"], ["6"], list(FIGURES)),
+    ],
+)
+def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
+    experiments, drawn, everything = read_targets(names, Importer("laptop", print))
+    assert ([one.id for one in experiments], drawn, everything) == (tables, figures, False)
+
+
+@pytest.mark.parametrize("names", [[], ["tables"], ["5b", "tables"]])
+def test_tables_or_no_target_selects_everything(names: list[str]) -> None:
+    experiments, figures, everything = read_targets(names, Importer("laptop", print))
+    assert everything
+    assert sorted(one.id for one in experiments) == sorted(table_layout_ids())
+    assert figures == list(FIGURES)
+
+
+def test_a_figure_runs_only_its_own_cells() -> None:
+    (expansion,) = Study(["figureraft4"]).selection.requested
+    assert expansion.table == "raft1"
+    assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
+    assert {replicate.cell for replicate in expansion.replicates} == set(expansion.cells)
+
+
+def test_a_table_requested_with_its_figure_is_run_completely() -> None:
+    (alone,) = Study(["16"], seeds=1).selection.requested
+    assert Study(["figure3a", "16"], seeds=1).selection.requested == [alone]
+
+
+def test_a_table_without_runs_has_no_cells_to_select() -> None:
+    assert "6" not in table_ids()
+    assert Study(["6", "10"]).selection.requested == []
+    with raises_naming(ConfigError, "--cell") as raised:
+        Study(["6", "10"], cell="flip_prob").status()
+    assert not mentions(raised.value, "flip_prob"), "no other name would do either"
+
+
+@pytest.mark.parametrize(
+    ("patterns", "left"),
+    [
+        (
+            [],
+            {
+                "2a": [f"{method}_{part}" for method in ("supervised", "simclr", "byol") for part in ("1pct", "10pct")],
+                "8": ["supervised", "simclr_repro", "byol"],
+            },
+        ),
+        (["byol"], {"8": ["byol"]}),
+        (["byol_10*", "simclr_repro"], {"2a": ["byol_10pct"], "8": ["simclr_repro"]}),
+        (["*_1pct"], {"2a": ["supervised_1pct", "simclr_1pct", "byol_1pct"]}),
+    ],
+)
+def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[str, list[str]]) -> None:
+    """Check that --cell accepts several names and patterns for several tables, and drops tables without a match."""
+    found = Study(["2a", "8"], seeds=1, cell=patterns).selection.requested
+    assert {one.table: list(one.cells) for one in found} == left
+    for one in found:
+        assert {replicate.cell for replicate in one.replicates} == set(one.cells)
