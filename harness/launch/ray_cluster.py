@@ -203,6 +203,11 @@ def name_hosts(nodes: Collection[str]) -> str:
     return ", ".join(node["NodeManagerHostname"] for node in ray.nodes() if node["NodeID"] in nodes)
 
 
+def locate_error(error: str, nodes: Collection[str]) -> str:
+    """Return an error message that begins with the hosts of these nodes, if any are known."""
+    return f"on {name_hosts(nodes)}: {error}" if nodes else error
+
+
 def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
     return NodeAffinitySchedulingStrategy(node, soft=False)
 

@@ -173,9 +173,9 @@ def test_a_hang_in_the_setup_of_nccl_is_retried_and_leaves_the_stack_of_each_ran
     limit = f"(0 if len(list(Path('{hung}').glob('*'))) == 2 else 1e9)"
     checkout.change("launch/ray_tune/watchdog.py", ">= START_TIMEOUT_S", f">= {limit}")
     checkout.plant(
-        "launch/ray_tune/sweep.py",
+        "launch/ray_tune/searcher.py",
         '            trial.error = f"the run hung',
-        f"            Path('{hung}').rename('{hung}.')\n",
+        f"            import os; os.rename('{hung}', '{hung}.')\n",
     )
     variables = describe_gpus(mock_cuda) | {"HARNESS_DEVICES": "2", "MOCK_NCCL_SETUP_HANG": str(hung)}
     printed = succeed(checkout, "run", *TABLE, **variables)

@@ -233,7 +233,9 @@ def test_runs_of_a_dead_node_continue_on_others(
     said = tmp_path / "said"
     noticed = tmp_path / "noticed"  # exists once the driver knows that a node is gone
     checkout.plant(
-        "launch/ray_tune/sweep.py", "        self._nodes = dict(nodes)\n", f"        if gone: open('{noticed}', 'w')\n"
+        "launch/ray_tune/searcher.py",
+        "        self._nodes = dict(nodes)\n",
+        f"        if gone: open('{noticed}', 'w')\n",
     )
     for _ in range(2):
         cluster.add_node(num_cpus=1, env_vars=python_path(other_code))

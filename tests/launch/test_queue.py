@@ -12,7 +12,6 @@ import pytest
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.job_progress import PROGRESS_VARIABLE
-from harness.launch import queue as queue_module
 from harness.launch.progress import Progress
 from harness.launch.queue import RunQueue
 from harness.planning.plan import Plan, PlannedRun
@@ -26,7 +25,7 @@ Holding = Callable[[str], Attempt]
 
 @pytest.fixture(autouse=True)
 def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_module, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("harness.launch.queue.POLL_INTERVAL_S", 0.0)
 
 
 @pytest.fixture
@@ -128,13 +127,15 @@ def test_a_run_that_has_failed_in_another_command_is_tried_here(queue: RunQueue,
 
 def test_a_run_whose_state_cannot_be_read_is_asked_again(queue: RunQueue, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(queue_module, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+        patch.setattr("harness.launch.queue.read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
         assert take_ready(queue) == []
     assert len(take_ready(queue)) == 3
 
 
 def test_a_full_disk_is_not_waited_for(queue: RunQueue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_module, "read_status", Mock(side_effect=OSError(errno.EDQUOT, "Disk quota exceeded")))
+    monkeypatch.setattr(
+        "harness.launch.queue.read_status", Mock(side_effect=OSError(errno.EDQUOT, "Disk quota exceeded"))
+    )
     assert take_ready(queue) == []
     assert not queue.left
     assert all("quota" in error for error in queue.errors.values())

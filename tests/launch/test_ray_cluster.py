@@ -15,13 +15,13 @@ from tests.support.messages import mentions, raises_naming
 
 pytest.importorskip("ray")
 
-from harness.launch import ray_cluster as cluster
+from harness.launch import ray_cluster
 from harness.launch.ray_cluster import connect_to_ray
 
 
 def test_a_closed_port_is_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a closed port is reported without calling Ray, which would retry for minutes."""
-    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    monkeypatch.setattr(ray_cluster.ray, "init", pytest.fail)
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{free.getsockname()[1]}"  # the port is taken, but nobody listens there
@@ -31,7 +31,7 @@ def test_a_closed_port_is_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize("said", [b"", b"SSH-2.0-OpenSSH_9.2\r\n"], ids=["a dead tunnel", "another service"])
 def test_another_service_than_ray_is_reported_at_once(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    monkeypatch.setattr(ray_cluster.ray, "init", pytest.fail)
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def answer() -> None:
@@ -53,11 +53,11 @@ def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyP
         tried.append((address, timeout))
         raise TimeoutError("timed out")
 
-    monkeypatch.setattr(cluster.socket, "create_connection", swallowed)
+    monkeypatch.setattr(ray_cluster.socket, "create_connection", swallowed)
     with raises_naming(ConfigError, "RAY_ADDRESS", "head:6379", "timed out"), connect_to_ray("head:6379"):
         pass
-    assert tried == [(("head", 6379), cluster.CONNECT_TIMEOUT_S)]
-    assert cluster.CONNECT_TIMEOUT_S <= 6
+    assert tried == [(("head", 6379), ray_cluster.CONNECT_TIMEOUT_S)]
+    assert ray_cluster.CONNECT_TIMEOUT_S <= 6
 
 
 @pytest.mark.parametrize("address", ["head", "head:", ":6379", "head:port", "head:99999"])
@@ -73,7 +73,7 @@ def test_the_ray_client_is_refused() -> None:
         pass
 
 
-@pytest.mark.parametrize("busy", [1, cluster.START_ATTEMPTS])
+@pytest.mark.parametrize("busy", [1, ray_cluster.START_ATTEMPTS])
 def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPatch) -> None:
     begun: list[str] = []
 
@@ -85,16 +85,16 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
         if len(begun) <= busy:
             raise Exception("The current node timed out during startup. This could happen")  # Ray's real message
 
-    monkeypatch.setattr(cluster.ray, "init", init)
-    monkeypatch.setattr(cluster.ray, "shutdown", lambda: None)
-    if busy == cluster.START_ATTEMPTS:
-        with raises_naming(ConfigError, cluster.START_ATTEMPTS), connect_to_ray(None):
+    monkeypatch.setattr(ray_cluster.ray, "init", init)
+    monkeypatch.setattr(ray_cluster.ray, "shutdown", lambda: None)
+    if busy == ray_cluster.START_ATTEMPTS:
+        with raises_naming(ConfigError, ray_cluster.START_ATTEMPTS), connect_to_ray(None):
             pass
         folders.pop().rmdir()  # it was kept, because Ray's logs say why it did not start
     else:
         with connect_to_ray(None):
             pass
-    assert begun == ["local"] * min(busy + 1, cluster.START_ATTEMPTS)
+    assert begun == ["local"] * min(busy + 1, ray_cluster.START_ATTEMPTS)
 
 
 @pytest.mark.parametrize(
@@ -104,21 +104,21 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
 )
 def test_a_run_is_refused_if_its_workers_fit_on_no_nodes(cpus: int, gpu: float, places: int) -> None:
     nodes = [{"CPU": 16, "GPU": 2}, {"CPU": 14, "GPU": 4}, {"CPU": 10}]
-    cluster.check_resources_fit(nodes, [Resources(workers=places, cpus=cpus, gpu=gpu)])
+    ray_cluster.check_resources_fit(nodes, [Resources(workers=places, cpus=cpus, gpu=gpu)])
     with raises_naming(ConfigError, places, places + 1, "HARNESS_DEVICES"):
-        cluster.check_resources_fit(nodes, [Resources(workers=places + 1, cpus=cpus, gpu=gpu)])
+        ray_cluster.check_resources_fit(nodes, [Resources(workers=places + 1, cpus=cpus, gpu=gpu)])
 
 
 def test_gpus_without_cores_are_named() -> None:
     nodes = [{"CPU": 16, "GPU": 8}]
-    assert cluster.describe_idle_gpus(nodes, threads=2) is None
-    assert mentions(cluster.describe_idle_gpus(nodes, threads=7)[0], 6, 8), "6 of the 8 GPUs get no cores"
+    assert ray_cluster.describe_idle_gpus(nodes, threads=2) is None
+    assert mentions(ray_cluster.describe_idle_gpus(nodes, threads=7)[0], 6, 8), "6 of the 8 GPUs get no cores"
 
 
 def test_a_node_with_smaller_gpus_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster, "name_hosts", ", ".join)
+    monkeypatch.setattr(ray_cluster, "name_hosts", ", ".join)
     nodes = {"head": {"CPU": 8.0}, "a100": {"GPU": 8.0, GPU_MEMORY_KEY: 80.0}, "h100": {GPU_MEMORY_KEY: 79.0}}
-    assert cluster.describe_small_gpus(nodes) is None
-    warning = cluster.describe_small_gpus(nodes | {"desktop": {"GPU": 2.0, GPU_MEMORY_KEY: 24.0}})
+    assert ray_cluster.describe_small_gpus(nodes) is None
+    warning = ray_cluster.describe_small_gpus(nodes | {"desktop": {"GPU": 2.0, GPU_MEMORY_KEY: 24.0}})
     assert mentions(warning, "desktop", 24, 80)
     assert not any(mentions(warning, node) for node in nodes)

@@ -11,6 +11,12 @@ from harness.planning.gpus import Resources
 
 FAULTY_AFTER_RUNS = 2  # one run may fail by chance
 SHARED_AFTER_RUNS = 3  # if so many runs fail in the same way, the fault may be one of all nodes
+RETRIES = 2  # the minimum after an exception or a lost process; the count resets with each percent of progress
+
+
+def count_retries(node_count: int) -> int:
+    """Return enough retries to fail once on each of half the nodes, which may be faulty, and once more by chance."""
+    return max(RETRIES, node_count // 2 + 1)
 
 
 class NodeHealth:

@@ -29,8 +29,9 @@ from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
 pytest.importorskip("ray.tune")
 from ray.exceptions import GetTimeoutError, RayTaskError, WorkerCrashedError
 
-from harness.launch import ray_cluster as cluster
-from harness.launch.ray_tune import sweep as tune
+from harness.launch import ray_cluster
+from harness.launch.ray_tune import sweep
+from harness.launch.ray_tune.searcher import PlanSearcher
 
 H100 = SimpleNamespace(name="NVIDIA H100 80GB HBM3", total_memory=85e9)
 ERROR_802 = (  # torch's words
@@ -76,19 +77,19 @@ class FakeCluster:
         monkeypatch.setattr(torch.version, "cuda", "12.8")
         monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
         monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (9, 0))
-        monkeypatch.setattr(cluster, "ray", SimpleNamespace(nodes=self._list, remote=self._remote, get=self._get))
-        monkeypatch.setattr(cluster, "pin_to_node", str)
+        monkeypatch.setattr(ray_cluster, "ray", SimpleNamespace(nodes=self._list, remote=self._remote, get=self._get))
+        monkeypatch.setattr(ray_cluster, "pin_to_node", str)
         monkeypatch.setattr(devices, "require_gpu", lambda _device: require_gpu("cpu"))
-        monkeypatch.setattr(tune, "connect_to_ray", nullcontext)
-        monkeypatch.setattr(tune, "list_compile_checks", lambda *_: {})
-        monkeypatch.setattr(tune, "_fit_tuner", self._finish_trials)
+        monkeypatch.setattr(sweep, "connect_to_ray", nullcontext)
+        monkeypatch.setattr(sweep, "list_compile_checks", lambda *_: {})
+        monkeypatch.setattr(sweep, "fit_tuner", self._finish_trials)
 
     def run(self, *profiles: str, **changes: int) -> Outcome:
         """Execute the first run of Table 5b at each profile."""
         tables = [expand_table("5b", profile, seeds=1) for profile in profiles]
         tables = [replace(table, cells=table.cells[:1], replicates=table.replicates[:1]) for table in tables]
         plan = make_plan(tables, self.site.runs, MachineSpeeds(find_machine("h100", "here")))
-        return tune.execute_plan(plan, replace(self.site, **changes), self.said.append)
+        return sweep.execute_plan(plan, replace(self.site, **changes), self.said.append)
 
     def _list(self) -> list[dict[str, Any]]:
         facts = {name: {"Resources": {"CPU": 96.0, "GPU": 0.0 if name == "head" else 8.0}} for name in self.nodes}
@@ -102,14 +103,14 @@ class FakeCluster:
 
     def _get(self, answer: tuple[str, Task], timeout: float) -> object:
         name, task = answer
-        assert timeout <= cluster.NODE_TIMEOUT_S
+        assert timeout <= ray_cluster.NODE_TIMEOUT_S
         try:
             with patch("platform.node", return_value=name), patch("socket.gethostname", return_value=name):
                 return self.nodes[name](task)
         except ConfigError as error:
             raise RayTaskError("task", "", error).as_instanceof_cause() from None
 
-    def _finish_trials(self, searcher: tune.PlanSearcher, *_: object) -> None:
+    def _finish_trials(self, searcher: PlanSearcher, *_: object) -> None:
         while isinstance(config := searcher.suggest("trial"), dict):
             self.configs.append(config["run"])
             searcher.on_trial_result("trial", {"state": "done"})
@@ -127,7 +128,7 @@ def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
         pytest.param(without_fabric_manager, "802", id="CUDA error"),
         pytest.param(with_old_cudnn, "(9, 1, 0)", id="old cuDNN"),
         pytest.param(without_mount, "sweep-", id="missing mount"),
-        pytest.param(Mock(side_effect=GetTimeoutError), f"{cluster.NODE_TIMEOUT_S:g}", id="no response"),
+        pytest.param(Mock(side_effect=GetTimeoutError), f"{ray_cluster.NODE_TIMEOUT_S:g}", id="no response"),
         pytest.param(Mock(side_effect=WorkerCrashedError), "died", id="crash"),
     ],
 )
@@ -177,9 +178,9 @@ def test_the_runs_that_still_fit_are_finished(fake: FakeCluster, monkeypatch: py
 def test_a_cpu_build_beside_a_cuda_build_gets_the_command_that_replaces_it(
     driver: str, node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster, "package_versions", lambda: {"torch": node})
+    monkeypatch.setattr(ray_cluster, "package_versions", lambda: {"torch": node})
     with raises_naming(ConfigError, driver, node, "HARNESS_TORCH=cuda make setup"):
-        cluster.check_this_node({"torch": driver}, [])
+        ray_cluster.check_this_node({"torch": driver}, [])
 
 
 class FailingTrials:
@@ -196,10 +197,10 @@ class FailingTrials:
         self._plan = make_plan([expand_table("5b", "imagenet")], fake.site.runs, speeds)
 
     def run(self) -> Outcome:
-        with patch.object(tune, "_fit_tuner", self._play), patch.object(tune, "write_specs"):
-            return tune.execute_plan(self._plan, self._fake.site, self._fake.said.append)
+        with patch.object(sweep, "fit_tuner", self._play), patch.object(sweep, "write_specs"):
+            return sweep.execute_plan(self._plan, self._fake.site, self._fake.said.append)
 
-    def _play(self, searcher: tune.PlanSearcher, *_: object) -> None:
+    def _play(self, searcher: PlanSearcher, *_: object) -> None:
         """Give each trial the first node that it does not avoid, and end the trials in their order."""
         broken = {run.key for run in self._plan.runs if run.cells[0] == self._broken_cell}
         trials: list[tuple[str, dict[str, Any]]] = []

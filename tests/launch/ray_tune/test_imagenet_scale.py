@@ -25,7 +25,8 @@ from harness.planning.site import Site
 from harness.tracking.records import RunsFolder
 
 pytest.importorskip("ray.tune")
-from harness.launch.ray_tune import sweep as tune
+from harness.launch import ray_cluster
+from harness.launch.ray_tune import searcher
 
 MINUTE = 1 / 60  # all times are in hours
 CHECKPOINT_INTERVAL = MINUTE  # the first step is saved too, because it compiles for longer
@@ -118,7 +119,7 @@ class SimulatedCluster:
         self.queue = RunQueue(plan_table(), site.runs)
         self.resources = predict_resources(plan_table(), site, ClusterGpus(8 * node_count, gpu_memory_gb))
         self.setup = TrialSetup(RunContext(runs=str(site.runs.path), data="", commit=""), folder, {})
-        self.searcher = tune.PlanSearcher(self.queue, self.resources, self.setup, lambda _: None)
+        self.searcher = searcher.PlanSearcher(self.queue, self.resources, self.setup, lambda _: None)
         self.fault = fault
         self.node_ids = [f"node{node}" for node in range(node_count)]
         self.waiting: dict[str, dict[str, Any]] = {}
@@ -259,10 +260,11 @@ CASES = {
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_table_5b_on_a_cluster_with_faults(case: Case, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster(case.nodes, case.gpu_memory_gb, case.fault, tmp_path)
-    monkeypatch.setattr(tune, "list_nodes", lambda: dict.fromkeys(cluster.node_ids, NODE))
-    monkeypatch.setattr(tune, "name_hosts", ", ".join)
-    monkeypatch.setattr(tune, "remove_placement_group", lambda _: None)
-    monkeypatch.setattr(tune, "NODE_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(searcher, "list_nodes", lambda: dict.fromkeys(cluster.node_ids, NODE))
+    monkeypatch.setattr(searcher, "name_hosts", ", ".join)
+    monkeypatch.setattr(ray_cluster, "name_hosts", ", ".join)
+    monkeypatch.setattr(searcher, "remove_placement_group", lambda _: None)
+    monkeypatch.setattr(searcher, "NODE_POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr(cluster.searcher.watchdog, "may_have_timed_out", lambda _: isinstance(case.fault, Hang))
     cluster.run()
     predicted = simulate_schedule(plan_table().runs, 8 * (case.nodes - case.faulty), cluster.resources)

@@ -28,7 +28,7 @@ from ray.tune import ExperimentAnalysis
 from tensorboardX.proto.event_pb2 import Event
 from tensorboardX.proto.plugin_hparams_pb2 import HParamsPluginData
 
-from harness.launch.ray_tune import sweep as tune
+from harness.launch.ray_tune import sweep, tuner
 from harness.launch.ray_tune.results import list_callbacks, name_experiment, replay_run
 
 TAU, DECAY = "objective.tau_base", "evaluate.weight_decay"
@@ -94,7 +94,8 @@ def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
 def test_the_loggers_do_not_import_torch_in_the_driver_or_prevent_its_import() -> None:
     script = """
 import sys
-from harness.launch.ray_tune.sweep import list_callbacks
+import harness.launch.ray_tune.sweep
+from harness.launch.ray_tune.results import list_callbacks
 from harness.study.study import Study
 list_callbacks(Study("byol").plan().plan)
 assert "tensorboardX" in sys.modules
@@ -143,8 +144,8 @@ def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_
         replay_run(config, runs)
 
     monkeypatch.setenv("PYTHONPATH", str(CHECKOUT))  # the trials import `write_run`
-    monkeypatch.setattr(tune, "_run_trial", invent_results)
-    assert set(tune.execute_plan(plan, site, print).statuses.values()) == {"done"}
+    monkeypatch.setattr(tuner, "_run_trial", invent_results)
+    assert set(sweep.execute_plan(plan, site, print).statuses.values()) == {"done"}
 
     (folder,) = (site.home / "tune").iterdir()
     assert [one.path for one in find_garbage(site.runs, site.ray_folder)] == [folder]

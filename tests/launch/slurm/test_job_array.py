@@ -15,10 +15,9 @@ from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
-from harness.launch import queue as queue_module
 from harness.launch.driver import TrialSetup
 from harness.launch.queue import RunQueue
-from harness.launch.slurm import job_array as peers
+from harness.launch.slurm import job_array
 from harness.launch.slurm.job_array import Claims
 from harness.launch.slurm.submit import REQUEUE_VARIABLE
 from harness.planning.cost import MachineSpeeds
@@ -33,8 +32,8 @@ from tests.support.messages import raises_naming
 from tests.support.written_runs import write_run
 
 pytest.importorskip("ray.tune")
-from harness.launch.ray_tune import sweep as tune
-from harness.launch.ray_tune import trial
+from harness.launch.ray_tune import compile_checks, trial
+from harness.launch.ray_tune.searcher import PlanSearcher
 
 Joining = Callable[[Plan], RunQueue]
 START_HOURS = 5 / 60  # for a job to start Ray and to plan
@@ -43,7 +42,7 @@ START_HOURS = 5 / 60  # for a job to start Ray and to plan
 @pytest.fixture
 def join(runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Joining]:
     """Return a function that makes the queue of one more job."""
-    monkeypatch.setattr(queue_module, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("harness.launch.queue.POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.02)
     claims: list[Claims] = []
 
@@ -64,8 +63,10 @@ def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
 @pytest.fixture
 def one_node_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Play a job of an array with one node; return the file with which the job asks for another node."""
-    monkeypatch.setattr(tune, "list_nodes", lambda: {"node": {"CPU": 8.0, "GPU": 8.0}})
-    monkeypatch.setattr(tune, "name_hosts", ", ".join)
+    for module in ("searcher", "compile_checks"):
+        monkeypatch.setattr(f"harness.launch.ray_tune.{module}.list_nodes", lambda: {"node": {"CPU": 8.0, "GPU": 8.0}})
+    for module in ("ray_tune.searcher", "ray_cluster"):
+        monkeypatch.setattr(f"harness.launch.{module}.name_hosts", ", ".join)
     monkeypatch.setenv(REQUEUE_VARIABLE, str(tmp_path / "requeue"))
     monkeypatch.setenv("SLURM_ARRAY_JOB_ID", "17")
     monkeypatch.setenv("SLURM_NNODES", "1")
@@ -123,7 +124,7 @@ def test_broken_probes_that_train_together_move_a_job_only_once(
     plan = planned(table)
     resources = {run.key: Resources(workers=1, cpus=1, gpu=1.0) for run in plan.missing}
     setup = TrialSetup(RunContext(runs="", data="", commit=""), one_node_job.parent, {})
-    searcher = tune.PlanSearcher(RunQueue(plan, runs), resources, setup, lambda _: None)
+    searcher = PlanSearcher(RunQueue(plan, runs), resources, setup, lambda _: None)
     group_sizes = []
     while isinstance(config := searcher.suggest("trial"), dict):
         group_sizes.append(1 + len(config["run"]["companions"]))
@@ -143,9 +144,9 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
     monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
     monkeypatch.setattr(trial, "check_compilations", Mock(side_effect=ConfigError("compiler")))
     monkeypatch.setattr(trial, "find_own_node", lambda: "node")
-    monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
+    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
     with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
-        tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(8), lambda _: None)
+        compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(8), lambda _: None)
     assert one_node_job.exists() == (fault != "code")
 
 
@@ -157,7 +158,7 @@ class Job:
     start: float
     now: float  # the time of its next event
     queue: RunQueue | None = None
-    searcher: tune.PlanSearcher | None = None
+    searcher: PlanSearcher | None = None
     run: PlannedRun | None = None
 
 
@@ -185,7 +186,7 @@ class SimulatedArray:
         if job.queue is None or job.searcher is None:
             job.queue = self._join(self.plan)
             setup = TrialSetup(RunContext(runs="", data="", commit=""), self.site.home, {})
-            job.searcher = tune.PlanSearcher(job.queue, self.resources, setup, lambda _: None)
+            job.searcher = PlanSearcher(job.queue, self.resources, setup, lambda _: None)
         if job.run:
             state = "failed" if self._fails(job.run, job.node) else "done"
             write_run(self.site.runs, job.run.spec, state, updates=())
@@ -222,7 +223,7 @@ Simulating = Callable[..., SimulatedArray]
 
 @pytest.fixture
 def simulate(join: Joining, one_node_job: Path, monkeypatch: pytest.MonkeyPatch) -> Simulating:
-    monkeypatch.setattr(peers, "find_abandoned", lambda _: set())  # no job dies, so none waits for a renewal
+    monkeypatch.setattr(job_array, "find_abandoned", lambda _: set())  # no job dies, so none waits for a renewal
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 5.0)
 
     def run(starts: list[float], fails: Callable[[PlannedRun, int], bool] = lambda *_: False) -> SimulatedArray:

@@ -1,4 +1,4 @@
-"""Check on a real Ray that a crash or a hang in the check of torch.compile ends with an explanation."""
+"""Check that the check of torch.compile moves to another node, and that a crash or a hang in it is explained."""
 
 from __future__ import annotations
 
@@ -22,12 +22,48 @@ from tests.support.messages import mentions, raises_naming
 pytest.importorskip("ray.tune")
 import ray
 
-from harness.launch.ray_tune import sweep as tune
-from harness.launch.ray_tune import watchdog
+from harness.launch import ray_cluster
+from harness.launch.ray_cluster import NodeError
+from harness.launch.ray_tune import compile_checks, watchdog
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray]
+NODE = {"CPU": 8.0, "GPU": 8.0}
 
 
+@pytest.fixture
+def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
+    living = {"a": NODE, "b": NODE}
+    monkeypatch.setattr(compile_checks, "list_nodes", living.copy)
+    monkeypatch.setattr(ray_cluster, "name_hosts", lambda nodes: ", ".join(f"host-{node}" for node in nodes))
+    return living
+
+
+@pytest.mark.usefixtures("nodes")
+def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
+    place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = {"a": NodeError("ECC error", ["a"]), "b": ["a note"]}
+    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
+    said = list[str]()
+    compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
+    assert said[-1] == "a note"
+    answers["b"] = NodeError("no compiler", ["b"])
+    with raises_naming(ConfigError, "host-b", "no compiler"):
+        compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
+
+
+def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
+    nodes: dict[str, dict[str, float]], place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes |= dict.fromkeys("abcdefgh", NODE)
+    answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
+    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
+    said = list[str]()
+    compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(64), said.append)
+    assert said[-1] == "a note"
+
+
+@pytest.mark.slow
+@pytest.mark.ray
 def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
     place: RunContext, runs: RunsFolder, tmp_path: Path
 ) -> None:
@@ -47,11 +83,13 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
         ray.init(address="local", num_cpus=1, num_gpus=1, **options),
         raises_naming(ConfigError, socket.gethostname(), "Segmentation fault", log),
     ):
-        tune._check_compiled_code([key], TrialSetup(place, tmp_path, {}), ClusterGpus(1), said.append)
+        compile_checks.run_compile_checks([key], TrialSetup(place, tmp_path, {}), ClusterGpus(1), said.append)
     assert mentions("\n".join(said), "launch_kernel")
     assert log.read_text().count("Fatal Python error") == 1, "Ray must not repeat the check"
 
 
+@pytest.mark.slow
+@pytest.mark.ray
 def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
     place: RunContext, runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,5 +119,5 @@ def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
         ray.init(address="local", num_cpus=1, num_gpus=1, **options),
         raises_naming(ConfigError, socket.gethostname(), log, "HARNESS_COMPILE=0"),
     ):
-        tune._check_compiled_code([log.parent.name], TrialSetup(place, tmp_path, {}), ClusterGpus(1), print)
+        compile_checks.run_compile_checks([log.parent.name], TrialSetup(place, tmp_path, {}), ClusterGpus(1), print)
     assert mentions(log.read_text(), "launch_kernel")

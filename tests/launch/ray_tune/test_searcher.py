@@ -1,54 +1,38 @@
-"""Check what Ray Tune is given and what it does with it: order, retries, and early stopping.
-
-tests/end_to_end/test_nodes.py kills whole nodes.
-"""
+"""Check what the searcher gives Ray Tune: order, retries, and early stopping. No Ray is started."""
 
 from __future__ import annotations
 
 import json
 import math
-import os
-import signal
-import socket
 import tempfile
-import threading
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
 from harness import Study
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
-from harness.core.errors import PROCESS_DIED, ConfigError
-from harness.core.lease import read_lease
+from harness.core.errors import PROCESS_DIED
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.queue import RunQueue
 from harness.launch.ray_tune.early_stopping import ASHA_METRIC, ASHA_TENTHS
-from harness.planning.gpus import ClusterGpus, Resources
+from harness.planning.gpus import Resources
 from harness.planning.plan import Plan
-from harness.planning.site import Site
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
 from harness.tracking.records import METRICS_FILE, Record, RunsFolder, RunState
-from harness.training.distributed import gather_objects
-from tests.support.messages import mentions, raises_naming
-from tests.support.ray_settings import RAY_HEAD_OPTIONS
+from tests.support.messages import mentions
 
 pytest.importorskip("ray.tune")
-import ray.train.torch
-from ray.cluster_utils import Cluster
+from ray.tune.search import Searcher
 
-from harness.launch.ray_cluster import NodeError
-from harness.launch.ray_train import trainer as train
-from harness.launch.ray_tune import sweep as tune
-from harness.launch.ray_tune import trial
+from harness.launch import ray_cluster
+from harness.launch.ray_tune import searcher
+from harness.launch.ray_tune.node_health import RETRIES
 
 Planning = Callable[..., Plan]
 NODE = {"CPU": 8.0, "GPU": 8.0}
@@ -67,8 +51,8 @@ class Handout:
         self.keys = [run.key for run in plan.missing]
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
         self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", smoke_test=smoke_test), folder, {})
-        self.searcher = tune.PlanSearcher(self.queue, resources, self.setup, self.said.append)
-        self.scheduler = tune.EarlyStopping(self.searcher)
+        self.searcher = searcher.PlanSearcher(self.queue, resources, self.setup, self.said.append)
+        self.scheduler = searcher.EarlyStopping(self.searcher)
         self.configs: dict[str, dict[str, Any]] = {}
         self._trial_ids: dict[int, str] = {}
 
@@ -123,9 +107,10 @@ class Handout:
 @pytest.fixture
 def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
     living = {"a": NODE, "b": NODE}
-    monkeypatch.setattr(tune, "list_nodes", living.copy)
-    monkeypatch.setattr(tune, "name_hosts", lambda nodes: ", ".join(f"host-{node}" for node in nodes))
-    monkeypatch.setattr(tune, "NODE_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(searcher, "list_nodes", living.copy)
+    for module in (searcher, ray_cluster):
+        monkeypatch.setattr(module, "name_hosts", lambda nodes: ", ".join(f"host-{node}" for node in nodes))
+    monkeypatch.setattr(searcher, "NODE_POLL_INTERVAL_S", 0.0)
     return living
 
 
@@ -225,7 +210,7 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
         assert trials.start() == [0]
         leave_checkpoint(hold(trials.keys[0]), percent * one_percent)
         trials.end(0, "running", error=True)
-    for _ in range(tune.RETRIES):
+    for _ in range(RETRIES):
         assert trials.start() == [0]
         trials.end(0, "running", error=True)
     assert trials.queue.ended == {trials.keys[0]: "failed"}
@@ -235,7 +220,7 @@ def test_a_smoke_tested_run_earns_no_retry_by_a_checkpoint(
     hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(1, smoke_test=True)
-    for update in range(tune.SMOKE_TEST_RETRIES + 1):
+    for update in range(searcher.SMOKE_TEST_RETRIES + 1):
         assert trials.start() == [0]
         leave_checkpoint(hold(trials.keys[0]), update)
         trials.end(0, "running", error=True)
@@ -244,7 +229,7 @@ def test_a_smoke_tested_run_earns_no_retry_by_a_checkpoint(
 
 def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callable[..., Handout]) -> None:
     trials = hand_out(8)
-    for _ in range(tune.RETRIES + 1):
+    for _ in range(RETRIES + 1):
         assert trials.start() == [0]
         trials.end(0, "interrupted")
         assert trials.start() == [0]
@@ -302,7 +287,7 @@ def test_a_failure_shows_its_node_its_log_and_the_last_output(
     trials = hand_out(1)
     log = runs.log_file(trials.keys[0])
     log.parent.mkdir(parents=True)
-    for _ in range(tune.RETRIES + 1):
+    for _ in range(RETRIES + 1):
         trials.start()
         output = log.with_name(f"output-{trials.trial(0).trial_id}-rank-0.log")
         output.write_text("free(): invalid pointer\nFatal Python error: Aborted\n")
@@ -310,7 +295,7 @@ def test_a_failure_shows_its_node_its_log_and_the_last_output(
         trials.end_on("a", 0, PROCESS_DIED)
         assert mentions("\n".join(trials.said), "host-a", log, "invalid pointer")
     assert mentions(trials.queue.errors[trials.keys[0]], "host-a", "Aborted")
-    assert log.read_text().count("invalid pointer") == tune.RETRIES + 1
+    assert log.read_text().count("invalid pointer") == RETRIES + 1
 
 
 def test_the_node_of_rank_0_is_not_blamed_alone_for_a_kill_by_the_watchdog(
@@ -343,7 +328,7 @@ def test_the_only_node_that_holds_a_run_is_tried_again(
 ) -> None:
     nodes["b"] = {"CPU": 8.0}
     trials = hand_out(1)
-    for _ in range(tune.RETRIES + 1):
+    for _ in range(RETRIES + 1):
         assert (trials.start(), trials.list_avoided(0)) == ([0], [])
         trials.end_on("a", 0, "ECC error")
     assert trials.queue.ended == {trials.keys[0]: "failed"}
@@ -374,31 +359,6 @@ def test_an_old_failure_does_not_keep_a_run_on_a_node_that_has_become_faulty(
     assert trials.list_avoided(0) == ["b"]
 
 
-@pytest.mark.usefixtures("nodes")
-def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
-    place: RunContext, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    answers = {"a": NodeError("ECC error", ["a"]), "b": ["a note"]}
-    monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
-    said = list[str]()
-    tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
-    assert said[-1] == "a note"
-    answers["b"] = NodeError("no compiler", ["b"])
-    with raises_naming(ConfigError, "host-b", "no compiler"):
-        tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
-
-
-def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
-    nodes: dict[str, dict[str, float]], place: RunContext, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    nodes |= dict.fromkeys("abcdefgh", NODE)
-    answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
-    monkeypatch.setattr(tune, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
-    said = list[str]()
-    tune._check_compiled_code(["key"], TrialSetup(place, Path(), {}), ClusterGpus(64), said.append)
-    assert said[-1] == "a note"
-
-
 def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
     trials = hand_out(16, 16)
     trials.start()
@@ -406,7 +366,7 @@ def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
     assert trials.setup.stop_file().exists()
     assert trials.searcher.suggest("trial") is None
     trials.end(0, "interrupted")
-    assert trials.searcher.suggest("trial") == tune.Searcher.FINISHED
+    assert trials.searcher.suggest("trial") == Searcher.FINISHED
     assert list(trials.queue.left) == trials.keys
 
 
@@ -499,142 +459,3 @@ def test_asha_ignores_earlier_and_later_accuracies(start_search: Callable[[], Ha
     resumed = start_search()
     resumed.measure(1, 60, time_unix_ms=3)
     assert resumed.list_stopped() == []
-
-
-@pytest.mark.ray
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-def test_runs_that_always_fail_do_not_hold_up_the_others(
-    tmp_path: Path,
-    data: Path,
-    runs: RunsFolder,
-    planned: Planning,
-    two_cells: ExpandedTable,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(tune, "RETRIES", 1)
-    plan = planned(two_cells)
-    dying, raising = (run for run in plan.runs if run.kind == "pretrain")
-    (runs.attempt_folder(raising.key) / "spool.jsonl").mkdir(parents=True)  # so the run cannot write this file
-    killed = set[int]()
-    is_over = threading.Event()
-
-    def kill_every_attempt() -> None:
-        while not is_over.wait(0.05):
-            owner = read_lease(runs.attempt_folder(dying.key))
-            if owner is not None and owner.pid not in (*killed, os.getpid()):
-                killed.add(owner.pid)
-                os.kill(owner.pid, signal.SIGKILL)
-
-    threading.Thread(target=kill_every_attempt, daemon=True).start()
-    outcome = tune.execute_plan(plan, Site(home=tmp_path, data=data, tracking_uri=""), print)
-    is_over.set()
-
-    assert sorted(outcome.statuses.values()) == ["done", "failed", "failed", "skipped", "skipped"]
-    assert len(killed) == 2
-    assert PROCESS_DIED in outcome.errors[dying.key]
-    assert "IsADirectoryError" in outcome.errors[raising.key]
-    assert runs.read(dying.key).error == outcome.errors[dying.key]
-    assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
-
-
-def replace_training(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the trials and workers of a real Ray only write a record, with their process; they need no real GPU.
-
-    The GPUs of a node with the variable BROKEN fail their check.
-    """
-
-    def check_worker(*_: object) -> None:
-        if "BROKEN" in os.environ:
-            raise ConfigError("ECC error")
-
-    def write_record(config: dict[str, Any], setup: TrialSetup, _device: str) -> dict[str, str]:
-        environment = {"pid": os.getpid(), "nodes": gather_objects(ray.get_runtime_context().get_node_id())}
-        if config["resources"]["workers"] == 1 or ray.train.get_context().get_world_rank() == 0:
-            facts = {"kind": "", "spec": {}, "commit": "", "environment": environment}
-            record = Record(key=config["key"], state="running", started_unix_s=time.time(), **facts)
-            attempt = begin_attempt(RunsFolder(Path(setup.context.runs)), record.key, lambda _: record)
-            attempt.end(record.with_end("done", time.time()))
-            attempt.release()
-        return {"state": "done"}
-
-    def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
-        torch_config = train.CheckedTorchConfig
-        with (
-            patch.multiple(trial, check_worker=check_worker, execute_on_worker=write_record),
-            patch.object(train, "CheckedTorchConfig", lambda **given: torch_config(**given | {"backend": "gloo"})),
-        ):
-            trial.run_trial(config, setup)
-
-    monkeypatch.setattr(tune, "_run_trial", run_trial)
-
-
-@pytest.mark.ray
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-def test_trials_reuse_processes(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    replace_training(monkeypatch)
-    plan = planned(expand_table("5b", "laptop", seeds=1))
-    outcome = tune.execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), print)
-    assert outcome.statuses == {run.key: "done" for run in plan.runs}
-    assert len({runs.read(run.key).environment["pid"] for run in plan.runs}) < len(plan.runs) / 2
-
-
-@pytest.mark.ray
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The faulty node has the most room, so Ray prefers it."""
-    plan = planned(expand_table("5b", "laptop", seeds=1))
-    plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:2])
-    wide, narrow = (run.key for run in plan.runs)
-    resources = {wide: on_gpus(2), narrow: on_gpus(1)}
-    replace_training(monkeypatch)
-    monkeypatch.setattr(tune, "choose_resources", lambda *_: resources)
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
-    try:
-        for size, variables in ((8, {"BROKEN": "1"}), (2, {}), (1, {})):
-            cluster.add_node(num_cpus=size, num_gpus=size, resources={"gpu_memory_gb": 80}, env_vars=variables)
-        site = Site(home=tmp_path, data=tmp_path, tracking_uri="", ray_address=cluster.address)
-        outcome = tune.execute_plan(plan, site, print)
-    finally:
-        cluster.shutdown()
-    assert outcome.statuses == dict.fromkeys(resources, "done")
-    assert len(set(runs.read(wide).environment["nodes"])) == 1
-    for key in resources:
-        (failure,) = (line for line in runs.log_file(key).read_text().splitlines() if not line.startswith("[rank"))
-        assert socket.gethostname() in failure
-        assert "ECC error" in failure
-
-
-@pytest.mark.ray
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-def test_runs_of_mixed_widths_on_two_nodes_all_get_their_turn(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    half = Resources(workers=1, cpus=1, gpu=0.5, compiles=False)
-    widths = {3: on_gpus(4), 7: on_gpus(2), 8: on_gpus(3)}
-    plan = planned(expand_table("5b", "laptop", seeds=2))
-    plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:12])
-    resources = {run.key: widths.get(place, half) for place, run in enumerate(plan.runs)}
-    replace_training(monkeypatch)
-    monkeypatch.setattr(tune, "choose_resources", lambda *_: resources)
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
-    try:
-        for _ in range(2):
-            cluster.add_node(num_cpus=4, num_gpus=2, resources={"gpu_memory_gb": 80})
-        site = Site(home=tmp_path, data=tmp_path, tracking_uri="", ray_address=cluster.address)
-        outcome = tune.execute_plan(plan, site, print)
-    finally:
-        cluster.shutdown()
-    assert outcome.statuses == dict.fromkeys(resources, "done")
-    assert len(set(runs.read(plan.runs[7].key).environment["nodes"])) == 1, "two GPUs fit on one node"
-    starts = [runs.read(run.key).started_unix_s for run in plan.runs]
-    for wide in widths:
-        later_halves = [start for place, start in enumerate(starts) if place > wide and place not in widths]
-        assert starts[wide] < min(later_halves)
