@@ -1,7 +1,7 @@
 """Execute one run in the current process, for a worker of Ray or for `--debug`.
 
 Linear evaluations with the same encoder and the same batches are trained together, so that the features of each batch
-are computed only once. The others are the *companions* of the first; this does not change any result.
+are computed only once. Such runs form a *group*, which its first run leads; this does not change any result.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ class DiskFullError(RuntimeError):
 
 
 def execute_run(
-    key: str, context: RunContext, companions: Sequence[str] = (), stop_requested: Callable[[], bool] = never_stop
+    key: str, context: RunContext, other_keys: Sequence[str] = (), stop_requested: Callable[[], bool] = never_stop
 ) -> Record:
     """Complete the run `key`, starting from its last checkpoint if there is one, and return its record.
 
     Every process that works on the run calls this function, but only the first process writes files other than the
-    log. `companions` are the keys of linear evaluations that use the same image features as this run, and are trained
+    log. `other_keys` are the keys of linear evaluations that use the same image features as this run, and are trained
     together with it if possible. For a finished pretraining run, only outdated test scores are computed again.
 
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
@@ -73,7 +73,7 @@ def execute_run(
     log = RunLog(context.runs_folder.log_file(key), rank)
     with log.copy_output():
         try:
-            return _start_and_execute(key, context, companions, stop_requested, log)
+            return _start_and_execute(key, context, other_keys, stop_requested, log)
         except (RunBusyError, Stopped):
             raise
         except Exception:
@@ -82,7 +82,7 @@ def execute_run(
 
 
 def _start_and_execute(
-    key: str, context: RunContext, companions: Sequence[str], stop_requested: Callable[[], bool], log: RunLog
+    key: str, context: RunContext, other_keys: Sequence[str], stop_requested: Callable[[], bool], log: RunLog
 ) -> Record:
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
@@ -97,11 +97,11 @@ def _start_and_execute(
         if isinstance(first, Record):
             return _renew_scores(first, context)
         group.append(first)
-        for companion in companions:
-            started = _start_companion(first, companion, stop_requested)
+        for other_key in other_keys:
+            started = _join_group(first, other_key, stop_requested)
             if started is not None:
                 group.append(started)
-                log.paths.append(runs.log_file(companion))
+                log.paths.append(runs.log_file(other_key))
         log.write(f"--- attempt begun at {time.strftime('%Y-%m-%d %H:%M:%S %Z')} on {socket.gethostname()}\n")
         with log_system_metrics([run.folder for run in group if run.attempt], torch.device(context.device)):
             return _execute_group(group, context)
@@ -213,23 +213,23 @@ def _record_failure(attempt: Attempt, error: Exception) -> None:
         attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))
 
 
-# Companions
+# Runs that are trained together
 
 
-def _start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+def _join_group(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
     """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
 
     A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
     on it. Two runs can be trained together only if their last checkpoints are from the same step, because the
     features of earlier steps are not computed again.
     """
-    if not broadcast_from_rank0(lambda: _can_accompany(leader, key)):
+    if not broadcast_from_rank0(lambda: _can_join(leader, key)):
         return None
     started = start_run(key, leader.context, stop_requested)
     return started if isinstance(started, ActiveRun) else None
 
 
-def _can_accompany(leader: ActiveRun, key: str) -> bool:
+def _can_join(leader: ActiveRun, key: str) -> bool:
     runs = leader.runs
     try:
         record = runs.read(key)

@@ -69,9 +69,9 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
 
 
 def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue, stop: threading.Event) -> None:
-    run, *companions = group
+    run, *others = group
     try:
-        record = execute_run(run.key, context, [companion.key for companion in companions], stop.is_set)
+        record = execute_run(run.key, context, [other.key for other in others], stop.is_set)
     except (RunBusyError, Stopped):
         queue.put_back(run)
     except Exception as error:
@@ -80,8 +80,8 @@ def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue
         queue.fail(run, describe_error(error))
     else:
         queue.end(run, record.state)
-    for companion in companions:
-        queue.put_back(companion)
+    for other in others:
+        queue.put_back(other)
 
 
 def _has_quit_debugger(error: BaseException | None) -> bool:

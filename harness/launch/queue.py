@@ -87,7 +87,7 @@ class RunQueue:
         return all(key in self._busy_until for key in unblocked) and self._claims.are_held(unblocked)
 
     def take(self, run: PlannedRun) -> list[PlannedRun]:
-        """Take a ready run and its companions, which train on the same features; empty if the run is unavailable."""
+        """Take a ready run and the runs that are trained together with it; empty if the run is unavailable."""
         if not (self._is_free(run) and self._claim(run)):
             return []
         group = [run]

@@ -90,7 +90,7 @@ def test_an_evaluation_does_not_outlive_its_encoder(
 ) -> None:
     subject = execute(short[0]).key
     first = execute(short[1])
-    companion = execute(replace(short[1], momentum=0.5))
+    other = execute(replace(short[1], momentum=0.5))
     shutil.rmtree(runs.run_folder(subject))
     assert read_status(runs, first.key, short[1]) == "outdated"
     execute(short[0])
@@ -101,9 +101,9 @@ def test_an_evaluation_does_not_outlive_its_encoder(
     change_training(monkeypatch)
     execute(short[0])
     assert read_status(runs, first.key, short[1]) == "outdated"
-    second = execute(short[1], companions=[companion.key])
+    second = execute(short[1], other_keys=[other.key])
     assert second.results != first.results
-    assert [read_status(runs, key, short[1]) for key in (first.key, companion.key)] == ["done", "done"]
+    assert [read_status(runs, key, short[1]) for key in (first.key, other.key)] == ["done", "done"]
     assert (
         json.loads((runs.run_folder(first.key) / "attempt-1" / "record.json").read_text())["results"] == first.results
     )

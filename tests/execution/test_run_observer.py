@@ -60,7 +60,7 @@ def test_the_cost_includes_all_attempts(tmp_path: Path, monkeypatch: pytest.Monk
     assert again.spent_s == 12
 
 
-def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_is_divided_among_the_runs_of_a_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [100.0]
     monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
     watched = RunObserver(tmp_path, free)

@@ -71,7 +71,7 @@ def describe_end(record: Record) -> dict[str, Any]:
 
 
 def replay_run(config: Mapping[str, Any], runs: RunsFolder) -> None:
-    """Report the curve and the scores of a run that was trained as a companion, in the trial of another run."""
+    """Report the curve and the scores of a run that was trained together with another run, in that run's trial."""
     report_curve(runs.metric_log(config["key"]).read(), -1, config["updates"])
     if record := runs.read(config["key"]):
         tune.report(describe_end(record))

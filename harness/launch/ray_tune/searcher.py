@@ -53,7 +53,7 @@ class _Trial:
     """A trial that Tune has not completed, with the state, the error and the nodes that it has last reported."""
 
     run: PlannedRun
-    companions: list[PlannedRun]
+    others: list[PlannedRun]  # the runs that are trained together with `run`
     resources: Resources
     first_step: int  # the step of the checkpoint from which the trial started
     avoided_nodes: set[str]
@@ -102,7 +102,7 @@ class PlanSearcher(Searcher):
         self._say = say
         self.watchdog = Watchdog(setup, say)
         self._trials: dict[str, _Trial] = {}
-        self._companions: dict[str, PlannedRun] = {}  # the runs that were part of another run's trial, by key
+        self._to_replay: dict[str, PlannedRun] = {}  # the runs that were part of another run's trial, by key
         self._replay_id: str | None = None  # the trial that is reporting the results of one of these runs
         self._is_closed = False
         self.has_left_to_peers = False
@@ -140,8 +140,8 @@ class PlanSearcher(Searcher):
         if self._trials or self._replay_id or (self._queue.left and not self._is_closed):
             return None
         # Replays come last and one by one, so that they share one process and displace none that has imported torch.
-        while self._companions and not self._is_closed:
-            key, run = self._companions.popitem()
+        while self._to_replay and not self._is_closed:
+            key, run = self._to_replay.popitem()
             if self._queue.ended[key] in FINISHED_STATES:
                 self._replay_id = trial_id
                 return make_config(run, {"rivals": "", "resources": None})
@@ -168,8 +168,8 @@ class PlanSearcher(Searcher):
                     run, group[1:], resources, self._queue.find_checkpoint(run.key), avoided
                 )
                 self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
-                self._companions.pop(run.key, None)
-                self._companions |= {companion.key: companion for companion in group[1:]}
+                self._to_replay.pop(run.key, None)
+                self._to_replay |= {other.key: other for other in group[1:]}
                 return make_config(run, _describe_trial(self._trials[trial_id]) | placement)
         return None
 
@@ -259,8 +259,8 @@ class PlanSearcher(Searcher):
             self._queue.fail(trial.run, trial.error)
         else:
             self._queue.put_back(trial.run)
-        for companion in trial.companions:
-            self._queue.put_back(companion)
+        for other in trial.others:
+            self._queue.put_back(other)
 
     def _note_success(self, trial: _Trial) -> None:
         self._failed_in_a_row = 0
@@ -364,7 +364,7 @@ def _describe_trial(trial: _Trial) -> dict[str, Any]:
     return {
         "rivals": trial.run.rivals,
         "resources": asdict(trial.resources),
-        "companions": [companion.key for companion in trial.companions],
+        "companions": [other.key for other in trial.others],
     }
 
 

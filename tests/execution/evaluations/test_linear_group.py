@@ -198,7 +198,7 @@ def test_three_evaluations_on_two_ranks_equal_separate_runs(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("leads", [True, False], ids=["the first one", "its companion"])
+@pytest.mark.parametrize("leads", [True, False], ids=["the first one", "the second one"])
 def test_a_diverged_evaluation_does_not_affect_the_other(
     runs: RunsFolder,
     place: RunContext,
@@ -373,7 +373,7 @@ def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
-def test_a_busy_finished_advanced_or_damaged_companion_is_left_alone(
+def test_a_busy_finished_advanced_or_damaged_run_does_not_join_a_group(
     runs: RunsFolder,
     place: RunContext,
     plain: LinearSpec,
@@ -396,7 +396,7 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: R
 
 
 @pytest.mark.soak
-def test_a_retired_companion_starts_from_scratch(
+def test_a_retired_run_of_a_group_starts_from_scratch(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]

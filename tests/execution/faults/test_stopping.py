@@ -161,7 +161,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("kept_checkpoints")
-def test_companions_stop_together(
+def test_the_runs_of_a_group_stop_together(
     runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]
 ) -> None:
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)

@@ -128,7 +128,7 @@ def test_jobs_that_start_together_get_different_folders(monkeypatch: pytest.Monk
 def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_cannot_win(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ray is real, but training is not. The best cell is a companion, and the untrained encoder beats all cells."""
+    """Ray is real, but training is not. The best cell shares another's trial; the untrained encoder beats all."""
     plan = plan_sweep()
     site = Site(home=tmp_path / "results", data=tmp_path, tracking_uri="")
     scores = {run.key: 100 * sum(dict(run.swept).values()) + 1 if run.swept else 999.0 for run in plan.runs}

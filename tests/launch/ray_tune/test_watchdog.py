@@ -164,7 +164,7 @@ def test_a_copy_may_take_as_long_as_it_advances(trial: WatchedTrial, monkeypatch
     assert not trial.survives(1)
 
 
-def test_the_companions_of_a_diverged_probe_may_continue(watch: Watching, plan: Plan) -> None:
+def test_the_rest_of_a_diverged_probes_group_may_continue(watch: Watching, plan: Plan) -> None:
     trial = watch(*[run for run in plan.runs if run.kind == "linear"][:2])
     trial.begin()
     for step in range(1, 5):
