@@ -66,7 +66,7 @@ class BoldRule:
 
 @dataclass(frozen=True, kw_only=True)
 class Shape:
-    """How a table is arranged in its output files; `TableLayout` explains the fields."""
+    """How a table is arranged in its output files; `DeclaredLayout` explains the fields."""
 
     wide: bool = False
     pivot: dict[str, str] = field(default_factory=dict)
@@ -100,17 +100,18 @@ class NumberColumn:
 
 
 @dataclass(frozen=True, kw_only=True)
-class TableLayout:
-    """The layout of a table: first the columns with labels, then the metrics of each group.
+class DeclaredLayout:
+    """The keys that tables/table<ID>.yaml may have. The columns with labels come first, then each group's metrics.
 
     Attributes:
+        table: the table's id, as in the file name.
+        source: where the published numbers come from.
         columns: the columns with labels, and their headings.
         rows: for each row, its labels and the name of its `cell`. In a table with groups, `cells` names a cell for each
             group. In `rows` and `quoted`, a pattern such as `"{group}_4096"` stands for the cells of all groups.
         paper: the numbers that the paper prints, by cell and metric.
         doubts: the places where the paper or its sources contradict themselves; `notes` gives our interpretation.
         notes: everything else that a reader of the table should know.
-        legend: the few notes that are needed to read the numbers correctly; they are printed below the table.
         merged: the label columns in which a label is printed only once if several neighbouring rows have it.
         settings: the label columns that show a setting of the run. If the profile changes a setting that a label shows,
             the new value is added to the label. A row may leave such a column blank.
@@ -125,8 +126,43 @@ class TableLayout:
             `group` is the column of group titles. The other labels become headings of the number columns.
         beside_paper: `wide` and `pivot` for the view that shows the paper's numbers beside ours.
         title: the displayed title; by default, `Table` and the table's number.
-        name: the table's name in commands and file names. This field and the following are not set in YAML files.
+
+    """
+
+    table: str
+    caption: str
+    metrics: tuple[str, ...] = ()
+    columns: dict[str, str]
+    rows: tuple[Row, ...]
+    paper: dict[str, dict[str, PaperNumber]]
+    source: str
+    notes: tuple[str, ...] = ()
+    doubts: tuple[str, ...] = ()
+    groups: dict[str, ColumnGroup] = field(default_factory=dict)
+    merged: tuple[str, ...] = ()
+    settings: dict[str, str] = field(default_factory=dict)
+    bold: BoldRule = BoldRule()
+    custom_row: CustomRowLabels = CustomRowLabels()
+    quoted: tuple[str, ...] = ()
+    citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    simclr: str = ""
+    shows_collapse: bool = False
+    wide: bool = False
+    pivot: dict[str, str] = field(default_factory=dict)
+    beside_paper: Shape = field(default_factory=Shape)
+    title: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TableLayout(DeclaredLayout):
+    """The complete layout of a table: the declared fields, with patterns expanded, and the fields derived by code.
+
+    A sweep has no file in tables/, so experiment_layout.py also fills in its declared fields.
+
+    Attributes:
+        name: the table's name in commands and file names.
         paper_table: the id of the paper's table that this layout is based on, if any.
+        legend: the few notes that are needed to read the numbers correctly; they are printed below the table.
         custom_caption: the user's caption, which replaces `caption` and the description of the setup.
         raw_latex: the texts that the user wrote in LaTeX; they are not escaped in .tex files.
         custom_rows: the label of the custom method or encoder in each cell that repeats a BYOL cell.
@@ -143,31 +179,9 @@ class TableLayout:
 
     """
 
-    table: str
-    caption: str
-    metrics: tuple[str, ...] = ()
-    columns: dict[str, str]
-    rows: tuple[Row, ...]
-    paper: dict[str, dict[str, PaperNumber]]
-    source: str
-    notes: tuple[str, ...] = ()
-    legend: tuple[str, ...] = ()
-    doubts: tuple[str, ...] = ()
-    groups: dict[str, ColumnGroup] = field(default_factory=dict)
-    merged: tuple[str, ...] = ()
-    settings: dict[str, str] = field(default_factory=dict)
-    bold: BoldRule = BoldRule()
-    custom_row: CustomRowLabels = CustomRowLabels()
-    quoted: tuple[str, ...] = ()
-    citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    simclr: str = ""
-    shows_collapse: bool = False
-    wide: bool = False
-    pivot: dict[str, str] = field(default_factory=dict)
-    beside_paper: Shape = field(default_factory=Shape)
-    title: str = ""
     name: str = ""
     paper_table: str = ""
+    legend: tuple[str, ...] = ()
     custom_caption: str = ""
     raw_latex: tuple[str, ...] = ()
     custom_rows: dict[str, str] = field(default_factory=dict)
@@ -332,27 +346,26 @@ def read_table_layout(table: str) -> TableLayout:
     cells whose numbers the paper quotes from other work; and the cells that `protocol_cells` returns.
     """
     document = read_yaml(definitions_root() / "tables" / f"table{table}.yaml")
-    layout = document_to_dataclass(TableLayout, document)
-    if layout.table != table:
-        raise document.error("table", f"is '{layout.table}', but must be '{table}' to match the file name")
+    declared = document_to_dataclass(DeclaredLayout, document)
+    if declared.table != table:
+        raise document.error("table", f"is '{declared.table}', but must be '{table}' to match the file name")
     quoted: list[str] = []
-    for pattern in layout.quoted:
-        quoted += _expand_group_pattern(layout, pattern).values()
-    layout = replace(
-        layout,
-        name=f"table{table}",
-        title=layout.title or f"Table {table}",
-        paper_table=table,
-        rows=tuple(_expand_rows(layout, document)),
+    for pattern in declared.quoted:
+        quoted += _expand_group_pattern(declared, pattern).values()
+    expanded = replace(
+        declared,
+        title=declared.title or f"Table {table}",
+        rows=tuple(_expand_rows(declared, document)),
         quoted=tuple(quoted),
     )
+    layout = TableLayout(**vars(expanded), name=f"table{table}", paper_table=table)
     _check_rows(layout, document)
     _check_metrics(layout, document)
     _check_columns(layout, document)
     return layout
 
 
-def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
+def _expand_rows(layout: DeclaredLayout, document: YamlDocument) -> Iterator[Row]:
     """Yield the rows; each pattern such as `{group}_4096` is replaced by the cells of all groups."""
     for number, row in enumerate(layout.rows):
         where = f"rows[{number}]"
@@ -374,7 +387,7 @@ def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
         yield {**row, "cells": cells}
 
 
-def _expand_group_pattern(layout: TableLayout, cells: str) -> dict[str, str]:
+def _expand_group_pattern(layout: DeclaredLayout, cells: str) -> dict[str, str]:
     """Replace a pattern such as `{group}_4096` by the cells of all groups.
 
     A name without `{group}` stands for a single cell.

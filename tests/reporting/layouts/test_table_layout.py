@@ -116,6 +116,7 @@ LAST_ROW = '  - {cells: "{group}_64"'
         ("5b", "{mean: 72.5}", "{mean: 725e-1}", 16, "mean 725e-1"),
         ("5b", 'table: "5b"', 'table: "5a"', 2, "table: 5a 5b"),
         ("5b", "caption:", "captoin:", 3, "captoin caption"),
+        ("5b", "rows:\n", "hidden_cells: [byol]\nrows:\n", 6, "hidden_cells"),  # a derived field
         ("5b", SIMCLR_ROW, "", 6, "rows simclr"),
         ("5b", "{cell: pred_ema_beta1, label", "{cell: byol, label", 6, "rows pred_ema_beta1"),
         ("5b", "beta: 0}\npaper:", "beta: 0}\n  - {cell: byol}\npaper:", 6, "rows:"),
