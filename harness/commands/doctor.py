@@ -15,8 +15,8 @@ from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import print_line
+from harness.launch.doctor.check_result import CheckResult
 from harness.launch.doctor.checks import require_answering_storage
-from harness.launch.doctor.findings import Finding
 
 STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 
@@ -29,28 +29,28 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def doctor(json: bool, **arguments: Any) -> int:
-    """Print one line for each finding; return 1 if a check fails, else 0."""
+    """Print one line for each result; return 1 if a check fails, else 0."""
     require_answering_storage()  # creating a Study already reads from storage
-    findings = []
-    for finding in make_study(arguments).doctor():
-        findings.append(finding)
+    results = []
+    for result in make_study(arguments).doctor():
+        results.append(result)
         if not json:
-            _print_finding(finding)
-    states: Counter[str] = Counter(finding.state for finding in findings)
+            _print_result(result)
+    states: Counter[str] = Counter(result.state for result in results)
     if json:
-        print_json([asdict(finding) for finding in findings])
+        print_json([asdict(result) for result in results])
     else:
         print_line(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))
     return 1 if states["fail"] else 0
 
 
-def _print_finding(finding: Finding) -> None:
-    """Print a finding and its suggested fix. Column widths are fixed, because findings are printed as they arrive."""
-    state = Text(f"{finding.state:4}", style=STATE_COLOURS[finding.state])
-    subject = f"  {finding.check:7}  {finding.where:12}  "
-    Console().print(Text.assemble(state, subject, finding.found), soft_wrap=True)
-    if finding.remedy:
-        print_line(" " * (len(state) + len(subject)) + f"-> {finding.remedy}")
+def _print_result(result: CheckResult) -> None:
+    """Print a result and its suggested fix. Column widths are fixed, because results are printed as they arrive."""
+    state = Text(f"{result.state:4}", style=STATE_COLOURS[result.state])
+    subject = f"  {result.check:7}  {result.where:12}  "
+    Console().print(Text.assemble(state, subject, result.found), soft_wrap=True)
+    if result.remedy:
+        print_line(" " * (len(state) + len(subject)) + f"-> {result.remedy}")
 
 
 def check_job(_job: object, words: list[str], /, **arguments: Any) -> JobCommand:

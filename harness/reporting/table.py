@@ -34,7 +34,7 @@ from harness.reporting.layouts.protocol_tables import (
     PreparedDatasets,
     protocol_numbers,
 )
-from harness.reporting.layouts.table_layout import Row, Shape, TableLayout, cells_by_group
+from harness.reporting.layouts.table_layout import Shape, TableLayout, TableRow, cells_by_group
 from harness.reporting.replacements import (
     describe_evaluation_scale,
     describe_scale,
@@ -130,7 +130,7 @@ class Table:
         return tuple(dict.fromkeys(cell for cell, _ in self.numbers))
 
     @cached_property
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[TableRow]:
         """Return the rows of the layout that have a number."""
         cells = set(self.cells)
         return [row for row in self.layout.rows if cells.intersection(cells_by_group(row).values())]

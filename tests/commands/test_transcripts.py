@@ -22,7 +22,7 @@ from PIL import Image
 from harness.cli import COMMANDS, main
 from harness.config.settings.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
-from harness.launch.doctor.findings import Finding
+from harness.launch.doctor.check_result import CheckResult
 from harness.launch.driver import Outcome
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
@@ -64,23 +64,23 @@ def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
     return Outcome({}, {}, ClusterGpus(0))
 
 
-def invent_findings(*_: object) -> list[Finding]:
+def invent_check_results(*_: object) -> list[CheckResult]:
     return [
-        Finding("ok", "gpus", "node1 +7", "what was found"),
-        Finding("warn", "loader", "node3", "what was found", "what to do"),
+        CheckResult("ok", "gpus", "node1 +7", "what was found"),
+        CheckResult("warn", "loader", "node3", "what was found", "what to do"),
     ]
 
 
 @pytest.fixture
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replace what depends on the machine: its settings, GPUs and disk, the doctor's findings, and training."""
+    """Replace what depends on the machine: its settings, GPUs and disk, the doctor's checks, and training."""
     for name in (*SITE_VARIABLES.values(), PRECISION_VARIABLE, "HARNESS_SITE", "PROFILE", "FORCE_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=FREE_BYTES))
     monkeypatch.setattr(sys, "stdin", io.StringIO())
     monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=invent_results))
-    monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_findings)
+    monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_check_results)
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
 
 

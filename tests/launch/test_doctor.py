@@ -25,7 +25,7 @@ from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.run_dataset import LocalCopies
-from harness.launch.doctor.findings import Finding
+from harness.launch.doctor.check_result import CheckResult
 from harness.launch.doctor.loader import LoaderSpeed, Reading, check_loader, judge_loader, prepare_cold_read
 from harness.launch.doctor.network import NetworkSpeed, judge_network
 from harness.launch.doctor.nodes import check_compiler, check_ray
@@ -88,9 +88,9 @@ def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
 def test_a_slow_loader_is_blamed_on_storage_or_cores(
     cold: float, warm: float, has_scratch: bool, state: str, remedy: str
 ) -> None:
-    finding = judge_loader(LoaderSpeed(cold, warm, ""), needed=2000, threads=4, has_scratch=has_scratch)
-    assert finding.state == state
-    assert remedy in finding.remedy
+    result = judge_loader(LoaderSpeed(cold, warm, ""), needed=2000, threads=4, has_scratch=has_scratch)
+    assert result.state == state
+    assert remedy in result.remedy
 
 
 @pytest.mark.slow
@@ -104,9 +104,9 @@ def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
     worker = Worker("node1", gpu=0, threads=8, actor=None)
     speed = LoaderSpeed(cold=300, warm=400, gpu_name="NVIDIA H100 80GB HBM3")
     monkeypatch.setattr("harness.launch.doctor.loader.ask_workers", lambda *_: ({worker: speed}, []))
-    (finding,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), copying_hosts=())
-    assert finding.state == state, finding
-    assert mentions(finding.found, 400)
+    (result,) = check_loader([worker], plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), copying_hosts=())
+    assert result.state == state, result
+    assert mentions(result.found, 400)
 
 
 @pytest.mark.parametrize(
@@ -122,13 +122,13 @@ def test_a_host_that_ray_has_given_up_is_named_unless_it_is_back(monkeypatch: py
     states = [("rebooted1", False), ("rebooted1", True), ("frozen1", False)]
     monkeypatch.setattr("ray.nodes", lambda: [{"NodeManagerHostname": host, "Alive": alive} for host, alive in states])
     monkeypatch.setattr("ray.cluster_resources", lambda: {"CPU": 8.0})
-    finding = check_ray()
-    assert (finding.state, "frozen1" in finding.found, "rebooted1" in finding.found) == ("warn", True, False)
+    result = check_ray()
+    assert (result.state, "frozen1" in result.found, "rebooted1" in result.found) == ("warn", True, False)
 
 
 def test_one_faulty_node_stands_out_among_many() -> None:
-    healthy = [Finding("ok", "gpus", f"node{number // 8}", "H100") for number in range(56)]
-    faulty = [Finding("fail", "gpus", "node7", "no driver", "install one")] * 8
+    healthy = [CheckResult("ok", "gpus", f"node{number // 8}", "H100") for number in range(56)]
+    faulty = [CheckResult("fail", "gpus", "node7", "no driver", "install one")] * 8
     many, one = merge_nodes(healthy + faulty)
     assert mentions(many.where, "node0", 6)
     assert one.where == "node7"
@@ -171,9 +171,9 @@ def test_a_node_that_cannot_compile_is_named_unless_compilation_is_off(
         monkeypatch.delenv("CC", raising=False)
         monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("sysconfig.get_path", lambda *_, **__: str(tmp_path))
-    (finding,) = check_compiler([worker], plan, site)
-    assert (finding.state, finding.where) == (state, "node1")
-    assert mentions(finding.found, missing)
+    (result,) = check_compiler([worker], plan, site)
+    assert (result.state, result.where) == (state, "node1")
+    assert mentions(result.found, missing)
     assert check_compiler([worker], plan, replace(site, compiles=False)) == []
 
 
@@ -188,9 +188,9 @@ def test_scratch_that_is_no_local_disk_does_not_hide_slow_storage(
 ) -> None:
     monkeypatch.setattr("harness.launch.doctor.scratch.name_file_system", lambda _: file_system)
     site = Site(home=tmp_path, data=data, tracking_uri="", scratch=str(tmp_path))
-    (finding,), copying_hosts = check_scratch([worker], planned(expand_table("5b", "laptop", seeds=1)), site)
-    assert (finding.state, copying_hosts) == ("warn", set())
-    assert mentions(finding.found, file_system)
+    (result,), copying_hosts = check_scratch([worker], planned(expand_table("5b", "laptop", seeds=1)), site)
+    assert (result.state, copying_hosts) == ("warn", set())
+    assert mentions(result.found, file_system)
 
 
 @pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="needs a second file system")

@@ -24,10 +24,10 @@ from harness.data.loading.batch import Batch
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import epoch_permutation
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.launch.doctor.findings import (
+from harness.launch.doctor.check_result import (
     STORAGE_LIMIT_S,
     STORAGE_REMEDY,
-    Finding,
+    CheckResult,
     call_with_time_limit,
     explain_error,
 )
@@ -64,7 +64,9 @@ class LoaderSpeed:
     gpu_name: str
 
 
-def check_loader(workers: Sequence[Worker], plan: Plan, site: Site, copying_hosts: Collection[str]) -> list[Finding]:
+def check_loader(
+    workers: Sequence[Worker], plan: Plan, site: Site, copying_hosts: Collection[str]
+) -> list[CheckResult]:
     """Report the worker whose loader is slowest relative to its GPU; nothing if no pretraining run reads JPEGs.
 
     On `copying_hosts`, runs read a copy on the node's disk, so the speed of shared storage does not matter there.
@@ -93,19 +95,19 @@ def check_loader(workers: Sequence[Worker], plan: Plan, site: Site, copying_host
     prepared, failures = ask_workers(calls, "loader", remedy)
     timings = {worker: partial(time_loader, readings[worker], worker.gpu) for worker in prepared}
     speeds, later_failures = ask_workers(timings, "loader", remedy)
-    findings = merge_nodes(failures + later_failures)
+    results = merge_nodes(failures + later_failures)
     if not speeds:
-        return findings
+        return results
     if plan.speeds.machine.memory_gb is None:
         # CPU profiles use such small networks that the required throughput cannot be derived from a GPU's speed.
         slowest = min(speeds, key=lambda worker: speeds[worker].cold)
-        finding = Finding("ok", "loader", "", _describe_speed(speeds[slowest], slowest.threads))
+        result = CheckResult("ok", "loader", "", _describe_speed(speeds[slowest], slowest.threads))
     else:
         needed = {worker: _predict_images_per_s(run, plan, speed.gpu_name) for worker, speed in speeds.items()}
         expected = {one: speed.warm if one.host in copying_hosts else speed.cold for one, speed in speeds.items()}
         slowest = min(speeds, key=lambda worker: expected[worker] / needed[worker])
-        finding = judge_loader(speeds[slowest], needed[slowest], slowest.threads, slowest.host in copying_hosts)
-    return [*findings, replace(finding, where=slowest.host)]
+        result = judge_loader(speeds[slowest], needed[slowest], slowest.threads, slowest.host in copying_hosts)
+    return [*results, replace(result, where=slowest.host)]
 
 
 def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | None:
@@ -137,17 +139,17 @@ def _describe_speed(speed: LoaderSpeed, threads: int) -> str:
     return f"{speed.cold:,.0f} images/s uncached, {speed.warm:,.0f} cached, on {pluralize(threads, 'core')}"
 
 
-def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> Finding:
+def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> CheckResult:
     """Advise more cores if even cached reads are too slow, or a scratch disk if only uncached reads are."""
     found = f"{_describe_speed(speed, threads)}; {needed:,.0f} needed"
     if speed.warm < needed:
         cores = math.ceil(threads * needed / speed.warm)
         remedy = f"give each worker {cores} cores, or store smaller images (docs/profiles.md)"
-        return Finding("warn", "loader", "", found, remedy)
+        return CheckResult("warn", "loader", "", found, remedy)
     if speed.cold < needed and not has_scratch:
         remedy = "set HARNESS_SCRATCH to a folder on each node's local disk; runs then copy the dataset there"
-        return Finding("warn", "loader", "", found, remedy)
-    return Finding("ok", "loader", "", found)
+        return CheckResult("warn", "loader", "", found, remedy)
+    return CheckResult("ok", "loader", "", found)
 
 
 def prepare_cold_read(reading: Reading) -> None:

@@ -15,7 +15,7 @@ import torch.distributed as dist
 
 from harness.core.devices import wait_for_gpu
 from harness.core.text import pluralize
-from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding
+from harness.launch.doctor.check_result import WORKER_LIMIT_S, CheckResult
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 from harness.launch.ray_train.process_group import StoreSocket, join_process_group, open_store_socket
 
@@ -40,7 +40,7 @@ class NetworkSpeed:
     transport: str
 
 
-def check_network(workers: Sequence[Worker]) -> list[Finding]:
+def check_network(workers: Sequence[Worker]) -> list[CheckResult]:
     members = [worker for worker in workers if not worker.is_lost]
     if len(members) < 2:
         return []
@@ -59,18 +59,18 @@ def check_network(workers: Sequence[Worker]) -> list[Finding]:
     return [judge_network(speeds.values(), nodes, on_gpus=first.gpu is not None)]
 
 
-def judge_network(speeds: Collection[NetworkSpeed], nodes: int, on_gpus: bool) -> Finding:
+def judge_network(speeds: Collection[NetworkSpeed], nodes: int, on_gpus: bool) -> CheckResult:
     """Report the slowest worker; warn if the GPUs of several nodes are joined by TCP or by a slow network."""
     gb_s = min(speed.gb_s for speed in speeds)
     transports = sorted({speed.transport for speed in speeds})
     found = f"all-reduce across {len(speeds)} workers at {gb_s:.3g} GB/s"
     where = pluralize(nodes, "node")
     if nodes == 1:  # NCCL names a network even if it uses none
-        return Finding("ok", "network", where, found)
+        return CheckResult("ok", "network", where, found)
     found += f" over {' and '.join(transports)}"
     if on_gpus and (gb_s < SLOW_GB_S or "Socket" in transports):
-        return Finding("warn", "network", where, found, NCCL_REMEDY)
-    return Finding("ok", "network", where, found)
+        return CheckResult("warn", "network", where, found, NCCL_REMEDY)
+    return CheckResult("ok", "network", where, found)
 
 
 def _time_all_reduce(store_socket: StoreSocket, rank: int, world: int, gpu: int | None) -> NetworkSpeed:

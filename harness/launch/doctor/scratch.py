@@ -14,7 +14,7 @@ from harness.core.errors import ConfigError, DataError
 from harness.core.paths import nearest_existing_path
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.run_dataset import NoCopyError, check_space, count_bytes_to_copy, name_file_system
-from harness.launch.doctor.findings import Finding
+from harness.launch.doctor.check_result import CheckResult
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -22,8 +22,8 @@ from harness.planning.site import Site
 NETWORK_FILE_SYSTEMS = re.compile(r"nfs4?|lustre|gpfs|beegfs|ceph|wekafs|panfs|cifs|smb3|fuse(\..*)?")
 
 
-def check_scratch(workers: Sequence[Worker], plan: Plan, site: Site) -> tuple[list[Finding], set[str]]:
-    """Return the findings, and the hosts on which runs will read a copy from the node's disk."""
+def check_scratch(workers: Sequence[Worker], plan: Plan, site: Site) -> tuple[list[CheckResult], set[str]]:
+    """Return the results, and the hosts on which runs will read a copy from the node's disk."""
     if not site.scratch:
         return [], set()
     remedy = "set HARNESS_SCRATCH to a folder on each node's local disk that has room for the datasets"
@@ -31,16 +31,16 @@ def check_scratch(workers: Sequence[Worker], plan: Plan, site: Site) -> tuple[li
     one_a_node = [worker for worker in workers if worker.gpu in (None, 0)]
     answers, failures = ask_workers(dict.fromkeys(one_a_node, test), "storage", remedy)
     found = "HARNESS_SCRATCH is a local disk with room for the prepared datasets"
-    findings = [Finding("ok", "storage", worker.host, found) for worker in answers]
-    findings += [replace(failure, state="warn", found=f"HARNESS_SCRATCH: {failure.found}") for failure in failures]
-    return merge_nodes(findings), {worker.host for worker in answers}
+    results = [CheckResult("ok", "storage", worker.host, found) for worker in answers]
+    results += [replace(failure, state="warn", found=f"HARNESS_SCRATCH: {failure.found}") for failure in failures]
+    return merge_nodes(results), {worker.host for worker in answers}
 
 
 def try_scratch(scratch: Path, data: Path, datasets: Collection[str]) -> None:
     """Raise ConfigError unless copies of these datasets fit into `scratch`, and are on another disk than `data`."""
     try:
         tempfile.TemporaryFile(dir=scratch).close()
-    except OSError as error:  # omit the random file name, so that identical findings can be merged
+    except OSError as error:  # omit the random file name, so that identical results can be merged
         raise ConfigError(f"not writable: {error.strerror}") from None
     file_system = name_file_system(scratch)
     if file_system == "tmpfs":

@@ -13,26 +13,26 @@ from pathlib import Path
 from harness.core.errors import ConfigError
 from harness.core.files import link_once, rename_once, write_json
 from harness.core.paths import nearest_existing_path
-from harness.launch.doctor.findings import STORAGE_LIMIT_S, Finding, call_with_time_limit
+from harness.launch.doctor.check_result import STORAGE_LIMIT_S, CheckResult, call_with_time_limit
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 from harness.planning.site import Site
 
 TAKEN_FILE = Path("taken", "file")  # the driver writes this file into the probe folder, and the nodes look for it
 
 
-def check_storage(workers: Sequence[Worker], site: Site) -> list[Finding]:
+def check_storage(workers: Sequence[Worker], site: Site) -> list[CheckResult]:
     one_a_node = [worker for worker in workers if worker.gpu in (None, 0)]
-    findings = _check_shared_folder(one_a_node, "HARNESS_HOME", site.home, try_leases)
+    results = _check_shared_folder(one_a_node, "HARNESS_HOME", site.home, try_leases)
     if site.data.is_dir() and not os.access(site.data, os.W_OK):
-        findings += _check_read_only_data(one_a_node, site.data)
+        results += _check_read_only_data(one_a_node, site.data)
     else:
-        findings += _check_shared_folder(one_a_node, "HARNESS_DATA", site.data, try_writing)
-    return merge_nodes(findings)
+        results += _check_shared_folder(one_a_node, "HARNESS_DATA", site.data, try_writing)
+    return merge_nodes(results)
 
 
 def _check_shared_folder(
     workers: Sequence[Worker], variable: str, folder: Path, test: Callable[[Path], object]
-) -> list[Finding]:
+) -> list[CheckResult]:
     """Create a hidden folder from this machine, let every node try it, and delete it."""
     remedy = f"mount one writable POSIX file system at {folder} on all nodes, or set {variable} to one"
     try:
@@ -40,17 +40,17 @@ def _check_shared_folder(
         answers, failures = ask_workers(dict.fromkeys(workers, partial(test, probe)), "storage", remedy)
         call_with_time_limit(partial(shutil.rmtree, probe, ignore_errors=True), STORAGE_LIMIT_S)
     except OSError as error:
-        return [Finding("fail", "storage", variable, f"not writable: {error.strerror or error}", remedy)]
-    findings = [replace(failure, found=f"{variable}: {failure.found}") for failure in failures]
-    successes = [Finding("ok", "storage", worker.host, f"{variable} is shared and writable") for worker in answers]
-    return successes + findings
+        return [CheckResult("fail", "storage", variable, f"not writable: {error.strerror or error}", remedy)]
+    results = [replace(failure, found=f"{variable}: {failure.found}") for failure in failures]
+    successes = [CheckResult("ok", "storage", worker.host, f"{variable} is shared and writable") for worker in answers]
+    return successes + results
 
 
-def _check_read_only_data(workers: Sequence[Worker], folder: Path) -> list[Finding]:
+def _check_read_only_data(workers: Sequence[Worker], folder: Path) -> list[CheckResult]:
     """Check that every node can list the datasets, which is enough once they are prepared."""
     remedy = f"mount HARNESS_DATA at {folder} on all nodes"
     answers, failures = ask_workers(dict.fromkeys(workers, partial(os.listdir, folder)), "storage", remedy)
-    return [Finding("ok", "storage", worker.host, "HARNESS_DATA is read-only") for worker in answers] + failures
+    return [CheckResult("ok", "storage", worker.host, "HARNESS_DATA is read-only") for worker in answers] + failures
 
 
 def create_probe(folder: Path) -> Path:

@@ -10,7 +10,7 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from harness.core.errors import first_line
-from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding, explain_error
+from harness.launch.doctor.check_result import WORKER_LIMIT_S, CheckResult, explain_error
 from harness.launch.ray_cluster import pin_to_node
 
 Answer = TypeVar("Answer")
@@ -59,7 +59,7 @@ def start_workers(threads: int | None) -> list[Worker]:
 
 def ask_workers(
     calls: Mapping[Worker, Callable[[], Answer]], check: str, remedy: str
-) -> tuple[dict[Worker, Answer], list[Finding]]:
+) -> tuple[dict[Worker, Answer], list[CheckResult]]:
     """Call a function in each worker; return the answers, and a failure for each that raises, dies or hangs."""
     pending = {worker: worker.actor.call.remote(call) for worker, call in calls.items() if not worker.is_lost}
     if not pending:
@@ -71,7 +71,7 @@ def ask_workers(
         if answer not in ready:
             worker.is_lost = True
             ray.kill(worker.actor)
-            failures.append(Finding("fail", check, worker.host, f"no response within {WORKER_LIMIT_S:g} s", remedy))
+            failures.append(CheckResult("fail", check, worker.host, f"no response within {WORKER_LIMIT_S:g} s", remedy))
             continue
         try:
             answers[worker] = ray.get(answer)
@@ -79,19 +79,19 @@ def ask_workers(
             failures.append(explain_error(check, worker.host, error.cause, remedy))
         except RayError as error:
             worker.is_lost = True
-            failures.append(Finding("fail", check, worker.host, first_line(error), "read Ray's logs on that node"))
+            failures.append(CheckResult("fail", check, worker.host, first_line(error), "read Ray's logs on that node"))
     return answers, failures
 
 
-def merge_nodes(findings: Iterable[Finding]) -> list[Finding]:
-    """Merge identical findings into one line (`node1 +7`), so that one faulty node among many stands out."""
-    hosts_by_finding: dict[Finding, set[str]] = {}
-    for finding in findings:
-        hosts_by_finding.setdefault(replace(finding, where=""), set()).add(finding.where)
+def merge_nodes(results: Iterable[CheckResult]) -> list[CheckResult]:
+    """Merge identical results into one line (`node1 +7`), so that one faulty node among many stands out."""
+    hosts_by_result: dict[CheckResult, set[str]] = {}
+    for result in results:
+        hosts_by_result.setdefault(replace(result, where=""), set()).add(result.where)
     merged = []
-    for finding, hosts in hosts_by_finding.items():
+    for result, hosts in hosts_by_result.items():
         where = min(hosts)
         if len(hosts) > 1:
             where += f" +{len(hosts) - 1}"
-        merged.append(replace(finding, where=where))
+        merged.append(replace(result, where=where))
     return merged

@@ -11,7 +11,7 @@ from typing import Literal
 
 from harness.config.experiment.labels import title_dataset
 from harness.reporting.frame import MarkCounts
-from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, Row, cells_by_group
+from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, TableRow, cells_by_group
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, TOO_FEW_SEEDS, CellNumber, Difference
 from harness.reporting.table import Table, format_setting
 from harness.specs.datasets import is_synthetic
@@ -193,7 +193,7 @@ def list_label_columns(table: Table) -> list[Column]:
     return columns
 
 
-def _fill_labels(titles: Mapping[str, str], rows: Sequence[Row], merged: Sequence[str]) -> dict[str, Column]:
+def _fill_labels(titles: Mapping[str, str], rows: Sequence[TableRow], merged: Sequence[str]) -> dict[str, Column]:
     """Return the label columns by name. Empty columns are omitted, except for the first column."""
     columns = {}
     for place, (name, title) in enumerate(titles.items()):
@@ -214,7 +214,7 @@ def _format_label(value: LabelValue | dict[str, str]) -> str:
     return "" if value is None else str(value)
 
 
-def _show_used_values(table: Table, row: Row, column: str) -> Entry:
+def _show_used_values(table: Table, row: TableRow, column: str) -> Entry:
     values = {}  # by their texts
     for cell in cells_by_group(row).values():
         if (cell, column) in table.used_values:
@@ -248,7 +248,7 @@ def list_number_columns(table: Table) -> list[Column]:
 def _pivot_columns(table: Table) -> tuple[list[Column], list[Column]]:
     """Return a row for each combination of the labels in a table's `pivot`; the other labels become headings."""
     pivot = table.shape.pivot
-    rows: dict[tuple[object, ...], Row] = {}
+    rows: dict[tuple[object, ...], TableRow] = {}
     heads: dict[tuple[str, ...], Column] = {}
     entries: dict[object, Entry] = {}  # by the labels of their rows and the headings of their columns
     columns = list_number_columns(table)
@@ -275,7 +275,7 @@ def _pivot_columns(table: Table) -> tuple[list[Column], list[Column]]:
     return list(_fill_labels(titles, list(rows.values()), list(pivot)[:-1]).values()), numbers
 
 
-def _head_pivoted_column(table: Table, row: Row, column: Column) -> tuple[str, ...]:
+def _head_pivoted_column(table: Table, row: TableRow, column: Column) -> tuple[str, ...]:
     """Return headings such as `BYOL, Places365` and `ours (digits)`, where our runs replace a label's value."""
     layout = table.layout
     names = [name for name in layout.columns if name not in table.shape.pivot and row.get(name)]

@@ -19,8 +19,8 @@ from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,
     NO_GROUP,
     ColumnGroup,
-    Row,
     TableLayout,
+    TableRow,
     cells_by_group,
     read_table_layout,
 )
@@ -75,13 +75,13 @@ def describe_changes(experiment: Experiment) -> str:
     return describe_values(values)
 
 
-def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[str]) -> tuple[Row, ...]:
+def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[str]) -> tuple[TableRow, ...]:
     """Return the paper's rows and one for each added cell, with the user's labels in the first column."""
     labels = {cell: cell.replace("_", " ") for cell in added} | expansion.experiment.display.labels
     for custom in expansion.custom_cells.values():  # such a row may be named like one of the paper
         labels.pop(custom.row, None)
 
-    rows = [*layout.rows, *(Row(cell=cell) for cell in added)]
+    rows = [*layout.rows, *(TableRow(cell=cell) for cell in added)]
     for place, row in enumerate(rows):
         cell = str(row.get("cell"))
         if cell in labels:
@@ -91,7 +91,7 @@ def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[s
 
 def _add_evidence_of_collapse(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
     """Return a layout with a column for the output standard deviation, and a row for the untrained encoder."""
-    untrained: Row = {"cell": UNTRAINED_CELL, layout.first_column: expansion.name_all_cells()[UNTRAINED_CELL]}
+    untrained: TableRow = {"cell": UNTRAINED_CELL, layout.first_column: expansion.name_all_cells()[UNTRAINED_CELL]}
     return replace(
         layout,
         rows=(*layout.rows, untrained),
@@ -200,14 +200,14 @@ def _label_custom_row(cell: CustomCell, is_ambiguous: bool) -> str:
     return f"{cell.label} ({', '.join(remarks)})" if remarks else cell.label
 
 
-def _add_cell(row: Row, group: str, custom: _CustomRow) -> Row:
+def _add_cell(row: TableRow, group: str, custom: _CustomRow) -> TableRow:
     """Return a row in which `group` has the cell that repeats BYOL's cell of this row."""
     cells = cells_by_group(row)
     (of_byol,) = custom.cells.keys() & cells.values()
     return {**row, "cells": cells | {group: custom.cells[of_byol]}}
 
 
-def _repeat_byols_rows(layout: TableLayout, custom: _CustomRow) -> Iterator[Row]:
+def _repeat_byols_rows(layout: TableLayout, custom: _CustomRow) -> Iterator[TableRow]:
     """Yield a row for each row of BYOL.
 
     The labels that describe BYOL's encoder and its data also hold for a method that trains the same encoder.
@@ -220,7 +220,7 @@ def _repeat_byols_rows(layout: TableLayout, custom: _CustomRow) -> Iterator[Row]
         cells = {group: custom.cells[cell] for group, cell in cells_by_group(row).items() if cell in custom.cells}
         if not cells:
             continue
-        repeated: Row = {column: row.get(column) for column in kept}
+        repeated: TableRow = {column: row.get(column) for column in kept}
         repeated[name_in] = f"{custom.label}, {row[name_in]}" if name_in in kept else custom.label
         if layout.groups:
             repeated["cells"] = cells
@@ -229,7 +229,7 @@ def _repeat_byols_rows(layout: TableLayout, custom: _CustomRow) -> Iterator[Row]
         yield repeated
 
 
-def _find_end_of_group(layout: TableLayout, rows: Sequence[Row], new_row: Row) -> int:
+def _find_end_of_group(layout: TableLayout, rows: Sequence[TableRow], new_row: TableRow) -> int:
     """Return the index after the last row with the same merged labels as `new_row`, or else the end of the table."""
     columns = [column for column in layout.merged if column != layout.custom_row.name_in]
     end = len(rows)

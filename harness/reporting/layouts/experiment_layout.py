@@ -40,8 +40,8 @@ from harness.reporting.layouts.table_layout import (
     BoldRule,
     ColumnGroup,
     PaperNumber,
-    Row,
     TableLayout,
+    TableRow,
     cells_by_group,
     read_table_layout,
 )
@@ -139,7 +139,7 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
         return layout
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in layout.rows))
 
-    def rank(row: Row) -> tuple[bool, int, float]:
+    def rank(row: TableRow) -> tuple[bool, int, float]:
         cell = str(row["cell"])
         # the untrained encoder is not a candidate, so it is last whatever its score
         return is_before_training(cell), groups.index(row.get(GROUP_KEY)), -scores.get(cell, -math.inf)
@@ -252,7 +252,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     cells = _list_cells(expansion)
     untrained = [cell for cell in expansion.cells if is_before_training(cell) and not expansion.declared[cell].repeats]
     first_column, *_ = columns
-    untrained_rows: list[Row] = [{"cell": cell, first_column: names[cell]} for cell in untrained]
+    untrained_rows: list[TableRow] = [{"cell": cell, first_column: names[cell]} for cell in untrained]
 
     replicates = [one for one in expansion.replicates if not expansion.declared[one.cell].repeats]
     metrics_by_cell = {replicate.cell: _choose_metrics(expansion, replicate) for replicate in replicates}
@@ -298,15 +298,15 @@ def _list_cells(expansion: ExpandedTable) -> list[DeclaredCell]:
     return sorted(cells, key=lambda cell: expansion.rows.index(cell.row))
 
 
-def _label_cell(expansion: ExpandedTable, cell: DeclaredCell) -> Row:
-    row: Row = {"cell": cell.name, **expansion.row_values[cell.name]}
+def _label_cell(expansion: ExpandedTable, cell: DeclaredCell) -> TableRow:
+    row: TableRow = {"cell": cell.name, **expansion.row_values[cell.name]}
     if _shows_trials(expansion.experiment):
         row[TRIAL_COLUMN] = cell.trial or None
         row[GROUP_KEY] = cell.row if len(expansion.group_cells_by_row()) > 1 else None
     return row
 
 
-def _repeat_for_dropped_values(expansion: ExpandedTable, cell: DeclaredCell) -> list[Row]:
+def _repeat_for_dropped_values(expansion: ExpandedTable, cell: DeclaredCell) -> list[TableRow]:
     """Repeat a cell's labels for each value of the swept settings that do not affect the cell."""
     own = _label_cell(expansion, cell)
     dropped = set(expansion.experiment.varied) - cell.combination.keys()
@@ -348,7 +348,7 @@ def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Se
                 title = describe_values({heading: row[across]})
             groups[group] = ColumnGroup(title=title)
             cells_by_labels[tuple(row[name] for name in columns)][group] = cell.name
-    rows: list[Row] = []
+    rows: list[TableRow] = []
     for labels, cells in cells_by_labels.items():
         rows.append({**dict(zip(columns, labels, strict=True)), "cells": cells})
     first_column, *_ = columns
@@ -377,7 +377,7 @@ def _add_evaluations(layout: TableLayout, expansion: ExpandedTable) -> TableLayo
             for row, cells in zip(layout.rows, cells_of_rows, strict=True):
                 if found := own.get(cells_by_group(row).get(name, "")):
                     cells[group] = found.cell
-    rows: list[Row] = [{**row, "cells": cells} for row, cells in zip(layout.rows, cells_of_rows, strict=True)]
+    rows: list[TableRow] = [{**row, "cells": cells} for row, cells in zip(layout.rows, cells_of_rows, strict=True)]
     return replace(layout, rows=tuple(rows), groups=groups)
 
 

@@ -19,7 +19,7 @@ from harness.specs.metrics import is_test_metric
 from harness.specs.pretraining import PretrainSpec
 
 LabelValue = bool | int | float | str | None
-Row = dict[str, LabelValue | dict[str, str]]
+TableRow = dict[str, LabelValue | dict[str, str]]
 COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
 GROUP_LABEL = "group"  # in a layout's `pivot`, the column with the titles of the groups
@@ -133,7 +133,7 @@ class DeclaredLayout:
     caption: str
     metrics: tuple[str, ...] = ()
     columns: dict[str, str]
-    rows: tuple[Row, ...]
+    rows: tuple[TableRow, ...]
     paper: dict[str, dict[str, PaperNumber]]
     source: str
     notes: tuple[str, ...] = ()
@@ -189,7 +189,7 @@ class TableLayout(DeclaredLayout):
     metric_titles: dict[str, str] = field(default_factory=dict)
     cell_metrics: dict[str, tuple[str, ...]] = field(default_factory=dict)
     axes: dict[str, str] = field(default_factory=dict)
-    points: tuple[Row, ...] = ()
+    points: tuple[TableRow, ...] = ()
     baseline_cells: tuple[str, ...] = ()
     validation_metric: str = ""
     hidden_cells: tuple[str, ...] = ()
@@ -260,10 +260,10 @@ class TableLayout(DeclaredLayout):
         """Return the entries of `settings` whose column has a label in this cell's row."""
         if not self.settings:
             return {}
-        row, _ = self.locate_cells().get(cell, (Row(), NO_GROUP))
+        row, _ = self.locate_cells().get(cell, (TableRow(), NO_GROUP))
         return {column: setting for column, setting in self.settings.items() if row.get(column) is not None}
 
-    def locate_cells(self) -> dict[str, tuple[Row, str]]:
+    def locate_cells(self) -> dict[str, tuple[TableRow, str]]:
         """Return the row and the group of each cell."""
         places = {}
         for row in self.rows:
@@ -299,7 +299,7 @@ class TableLayout(DeclaredLayout):
         others = [cell for cell in cells if cell not in self.custom_rows]
         return [*self.short_names(others), *custom]
 
-    def row_name(self, row: Row) -> str:
+    def row_name(self, row: TableRow) -> str:
         """Return a readable name for a row, such as `BYOL` or `no predictor, target network, β 1`.
 
         The name is the row's first label if no other row has this label, and otherwise all labels of the row. If a row
@@ -325,7 +325,7 @@ def _label_in_words(title: str, value: LabelValue | dict[str, str]) -> str:
     return describe_values({title: value})
 
 
-def cells_by_group(row: Row) -> dict[str, str]:
+def cells_by_group(row: TableRow) -> dict[str, str]:
     """Return the cells of a row by their groups; in a table without groups, the only key is NO_GROUP."""
     cells = row.get("cells")
     return cells if isinstance(cells, dict) else {NO_GROUP: str(row["cell"])}
@@ -365,7 +365,7 @@ def read_table_layout(table: str) -> TableLayout:
     return layout
 
 
-def _expand_rows(layout: DeclaredLayout, document: YamlDocument) -> Iterator[Row]:
+def _expand_rows(layout: DeclaredLayout, document: YamlDocument) -> Iterator[TableRow]:
     """Yield the rows; each pattern such as `{group}_4096` is replaced by the cells of all groups."""
     for number, row in enumerate(layout.rows):
         where = f"rows[{number}]"

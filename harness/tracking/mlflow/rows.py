@@ -75,7 +75,7 @@ def list_places(defined: ExpandedTable, asked: ExpandedTable) -> dict[str, Place
 
 
 @dataclass(frozen=True)
-class Row:
+class MlflowRow:
     """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
 
     name: str
@@ -135,7 +135,7 @@ class Row:
         return list(datasets.values())
 
 
-def build_row(place: Place, results: Results) -> Row | None:
+def build_row(place: Place, results: Results) -> MlflowRow | None:
     """Return the row of a cell and seed; None if it has no valid run here, or if a record cannot be read."""
     expansion, replicate, standing = place
     records = [record for record in results.list_records(replicate.keys) if record.state != "retired"]
@@ -169,7 +169,7 @@ def build_row(place: Place, results: Results) -> Row | None:
     scores = _collect_scores(finished, expansion)
     label = expansion.row_names.get(replicate.cell) or expansion.paper_names.get(replicate.cell)
     name = f"{label or replicate.cell}, seed {replicate.seed}"
-    return Row(name, replicate, STATUS_BY_STATE[state], records, logs, scores, tags)
+    return MlflowRow(name, replicate, STATUS_BY_STATE[state], records, logs, scores, tags)
 
 
 def describe_config(replicate: CellReplicate) -> bytes:
@@ -292,7 +292,7 @@ def is_current(run: Run) -> bool:
     return bool(run.data.tags.get(CURRENT_TAG) == CURRENT)
 
 
-def is_complete(run: Run | None, row: Row) -> bool:
+def is_complete(run: Run | None, row: MlflowRow) -> bool:
     """Return whether a row is fully synced to MLflow."""
     if run is None:
         return False

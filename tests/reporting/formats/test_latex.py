@@ -18,7 +18,7 @@ from harness.reporting.formats.latex import (
     render_number_macros,
 )
 from harness.reporting.formats.table_files import write_table
-from harness.reporting.layouts.table_layout import Row, cells_by_group, table_layout_ids
+from harness.reporting.layouts.table_layout import TableRow, cells_by_group, table_layout_ids
 from harness.reporting.table import Table, take_papers_shape
 from tests.reporting.conftest import TOP1, layout_of
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
@@ -44,7 +44,7 @@ def read_rows(latex: str) -> list[list[str]]:
     return [list(map(str.strip, row.split(" & "))) for row in rows]
 
 
-def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row]) -> Table:
+def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[TableRow]) -> Table:
     """Return a table with a row for each of these labels, which all show the number of BYOL."""
     rows = tuple({**row, "cell": "byol"} for row in labels)
     layout = replace(table.layout, table=name, name=f"table{name}", columns=columns, rows=rows)

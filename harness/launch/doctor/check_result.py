@@ -14,11 +14,11 @@ STORAGE_LIMIT_S = 60.0  # for a few operations on a file system
 WORKER_LIMIT_S = 180.0  # for a node's response; importing torch from shared storage can take minutes
 STORAGE_REMEDY = "check with `df` that the file system is mounted and responding"
 
-Result = TypeVar("Result")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Finding:
+class CheckResult:
     """One line of `harness doctor`.
 
     Attributes:
@@ -37,14 +37,14 @@ class Finding:
     remedy: str = ""
 
 
-def explain_error(check: str, where: str, error: BaseException, remedy: str) -> Finding:
+def explain_error(check: str, where: str, error: BaseException, remedy: str) -> CheckResult:
     """Convert an exception to a failed check; `remedy` is the fallback if the exception carries no advice."""
     if isinstance(error, UserError):
-        return Finding("fail", check, where, error.problem, error.remedy or remedy)
-    return Finding("fail", check, where, first_line(error), remedy)
+        return CheckResult("fail", check, where, error.problem, error.remedy or remedy)
+    return CheckResult("fail", check, where, first_line(error), remedy)
 
 
-def call_with_time_limit(function: Callable[[], Result], seconds: float) -> Result:
+def call_with_time_limit(function: Callable[[], T], seconds: float) -> T:
     """Call a function; if it takes too long, abandon it and raise TimeoutError (an OSError).
 
     A call that waits for a dead file server cannot be interrupted, so it gets a daemon thread.
