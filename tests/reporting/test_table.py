@@ -124,8 +124,10 @@ def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Tol
             values[replicate.seed] = CHANCE[expansion.profile]
         elif fate == "done":
             assert evaluation is not None
-            value = evaluation.results.get(number.metric, math.nan)
-            if math.isfinite(value):
+            value = evaluation.results.get(number.metric)
+            if value is None:
+                fate = "not recorded"
+            elif math.isfinite(value):
                 values[replicate.seed] = value
             else:
                 fate = "failed"  # a seed that finished without a number is not part of the mean
@@ -144,7 +146,9 @@ def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Tol
     expected = "pending"
     for state, status in (("done", "partial"), ("diverged", "diverged"), ("failed", "failed")):
         expected = status if state in fates else expected
-    assert number.status == ("complete" if set(fates) == {"done"} else expected)
+    if set(fates) <= {"done", "not recorded"}:
+        expected = "not recorded" if "not recorded" in fates else "complete"
+    assert number.status == expected
 
 
 def _table(expansion: ExpandedTable, results: Results) -> Table:
