@@ -23,8 +23,6 @@ from harness.planning.estimate import (
     plan_runs,
     price_on_machine,
     suggest_bfloat16,
-    warn_of_changed_code,
-    warn_of_outdated_runs,
 )
 from harness.planning.machines import Machine, find_local_machine
 from harness.planning.plan import (
@@ -83,7 +81,6 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
         say(f"repeating runs whose weights were deleted when another candidate was selected: {titles}")
         plan = plan_runs(plan.expansions, profile, site)
-    warn_of_outdated_runs(plan.runs)
     if plan.missing:
         _announce(plan, site, say)
     ready = ensure_datasets(plan, site)
@@ -97,7 +94,6 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
 
     with nullcontext() if debug else refuse_breakpoints():
         check_custom_transforms(ready, site)
-    warn_of_changed_code(plan.runs)  # before spending compute on new seeds
     if len(ready.missing) < len(plan.missing):
         _announce(ready, site, say)
     suggest_bfloat16(ready, site, say)

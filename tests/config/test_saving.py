@@ -131,11 +131,11 @@ def test_requesting_fewer_seeds_keeps_the_saved_seeds() -> None:
 def test_a_sweep_saved_during_planning_is_backed_up(monkeypatch: pytest.MonkeyPatch) -> None:
     theirs = "name: mine\nrecipe: simclr_r50_300ep\n"
 
-    def save_theirs(*_: object) -> None:
+    def save_theirs(*_: object, **_options: bool) -> None:
         saved_file("mine").parent.mkdir(parents=True, exist_ok=True)
         saved_file("mine").write_text(theirs)
 
-    monkeypatch.setattr("harness.study.study.warn_of_other_results", save_theirs)
+    monkeypatch.setattr("harness.study.study.warn_of_plan", save_theirs)
     declare(SWEEP)
     assert saved_file("mine").with_name("earlier-1.yaml").read_text() == theirs
 

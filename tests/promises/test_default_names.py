@@ -133,11 +133,11 @@ def test_a_name_that_is_taken_during_planning_is_not_overwritten(monkeypatch: py
     name = name_command("byol", grid={"tau": [0.9, 0.99]})
     waiting = [f"simclr --name {name}"]
 
-    def save_the_other_sweep(*_: object) -> None:
+    def save_the_other_sweep(*_: object, **_options: bool) -> None:
         if waiting:
             save(waiting.pop())
 
-    monkeypatch.setattr("harness.study.study.warn_of_other_results", save_the_other_sweep)
+    monkeypatch.setattr("harness.study.study.warn_of_plan", save_the_other_sweep)
     assert main(["sweep", *FIRST.split()]) == 2
     assert Study(name).experiments[0].methods == ("simclr",)
 

@@ -1,0 +1,49 @@
+"""Warn about the runs of a study. All commands call these functions, so that none of them misses a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from harness.config.expansion.expanded_table import ExpandedTable
+from harness.planning.estimate import (
+    warn_of_changed_code,
+    warn_of_other_results,
+    warn_of_outdated_runs,
+    warn_of_unreadable_records,
+)
+from harness.planning.plan import NeededRun, Plan
+from harness.planning.site import Site
+from harness.study.datasets import warn_of_missing_datasets
+from harness.study.encoders.source_runs import warn_of_source_runs
+from harness.study.snapshots import warn_of_missing_snapshots
+
+
+def warn_of_results(
+    expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site, *, redoes_changed: bool = False
+) -> None:
+    """Warn about results that are unreadable or stale; not about changed code if these runs are about to be redone."""
+    warn_of_unreadable_records(runs, site)
+    if not redoes_changed:
+        warn_of_changed_code(runs)
+    warn_of_outdated_runs(runs)
+    warn_of_source_runs(expansions, site)
+
+
+def warn_of_plan(
+    plan: Plan, site: Site, redefined: Container[str] = (), *, starts_now: bool = False, redoes_changed: bool = False
+) -> None:
+    """Warn about the results of a plan, and about what the user may expect it to have or to reuse.
+
+    Args:
+        plan: the runs.
+        site: where their results are.
+        redefined: the tables whose saved definition is about to be replaced, so that other settings are expected.
+        starts_now: whether the runs start here and now, in which case preparing their datasets reports missing data.
+        redoes_changed: as in `warn_of_results`.
+
+    """
+    warn_of_results(plan.expansions, plan.runs, site, redoes_changed=redoes_changed)
+    warn_of_missing_snapshots(plan.runs, site.runs)
+    if not starts_now:
+        warn_of_missing_datasets(plan, site)
+    warn_of_other_results(plan.expansions, plan.runs, site, redefined)
