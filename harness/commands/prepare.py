@@ -18,7 +18,7 @@ from harness.planning.site import check_data_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
 from harness.study.inputs import Importer
-from harness.study.targets import select_experiments
+from harness.study.targets import resolve_targets
 
 if TYPE_CHECKING:
     from harness.data.preparation.prepare_command import PrepareOptions
@@ -129,11 +129,11 @@ def _list_datasets(
         if options.images or find_dataset(target, read_site().data) or not is_experiment:
             datasets.append(target)
     if tables := [target for target in targets if target not in datasets]:
-        selection = select_experiments(tables, {}, Importer(profile, print_line))
+        resolved = resolve_targets(tables, {}, Importer(profile, print_line))
         needed = []
-        for expansion in selection.requested:
+        for expansion in resolved.requested:
             needed += [spec.data.dataset for spec in expansion.runs().values()]
-        needed += table10_datasets(selection.tables, profile).values()
+        needed += table10_datasets(resolved.tables, profile).values()
         if not needed:
             raise ConfigError(f"no dataset is needed for {', '.join(tables)}")
         datasets += needed

@@ -132,7 +132,7 @@ def check_job(
             _print_finished_study(study, command_line)
             return None
         print_plan(study, _spread_over_array(estimate, job), runs=False)
-        folder = write_job(study.selection, study.site.home)
+        folder = write_job(study.resolved, study.site.home)
         undo.callback(shutil.rmtree, folder)
 
         def save(number: str) -> None:

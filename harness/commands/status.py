@@ -42,7 +42,7 @@ def status(json: bool, **arguments: Any) -> int:
     study.mention_other_profiles()
     if json:
         return print_json([_snapshot_json(snapshot) for snapshot in snapshots])
-    names = {experiment.name for experiment in study.selection.request.experiments}
+    names = {experiment.name for experiment in study.resolved.request.experiments}
     entries = [one for one in read_history(study.site.home) if one.name in names and one.profile == study.profile]
     for command in dict.fromkeys(command for entry in entries for command in entry.commands):
         print_line(f"command: {command}")

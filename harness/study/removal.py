@@ -24,7 +24,7 @@ from harness.specs.run_key import KEY_LENGTH
 from harness.study.report import UNSAVED_FOLDER, name_table_files, report_folder
 from harness.study.search import recall_experiment
 from harness.study.slurm_job import list_queued_jobs, open_job
-from harness.study.targets import select_request
+from harness.study.targets import resolve_request
 from harness.tracking.cleanup import Garbage, measure_files, measure_garbage
 from harness.tracking.history import history_file
 from harness.tracking.records import Record, RunsFolder, read_spec
@@ -166,7 +166,7 @@ class Usage:
         queued = []
         for folder in list_queued_jobs(self._site.home):
             with suppress(ConfigError), open_job(folder) as job:  # a damaged job cannot start
-                queued += [(folder, one) for one in select_request(job.request, job.profile).expansions]
+                queued += [(folder, one) for one in resolve_request(job.request, job.profile).expansions]
         return queued
 
     def _add_sources(self, keys: Iterable[str]) -> set[str]:

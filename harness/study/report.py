@@ -28,7 +28,7 @@ from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table, select_cells
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
@@ -72,12 +72,12 @@ def report_folder(name: str) -> Path:
     return output_folder(Path("tables", "built", name))
 
 
-def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
+def find_folders(resolved: ResolvedStudy, variant: str) -> dict[str, Path]:
     """Return each table's output folder. A modified table from a paper is written next to the original."""
     folders = {}
-    for name in selection.experiments:
-        experiment = selection.experiments[name_owner(name)]
-        if variant == selection.profile and not experiment.is_packaged and is_superseded(experiment):
+    for name in resolved.experiments:
+        experiment = resolved.experiments[name_owner(name)]
+        if variant == resolved.profile and not experiment.is_packaged and is_superseded(experiment):
             folders[name] = home_folder() / UNSAVED_FOLDER / experiment.name / variant
         elif experiment.name.startswith("table"):
             folders[name] = report_folder(variant)
@@ -94,27 +94,27 @@ def name_table_files(stem: str) -> list[str]:
     return [f"{stem}.{ending}" for ending in endings]
 
 
-def delete_final_tables(selection: Selection, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
+def delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
     """Delete the files of each final table whose best trials are no longer known, or whose search was replaced."""
-    for experiment in selection.request.experiments:
-        has_final = experiment.id + FINAL_SUFFIX in selection.experiments
+    for experiment in resolved.request.experiments:
+        has_final = experiment.id + FINAL_SUFFIX in resolved.experiments
         if not (experiment.is_packaged or has_final or experiment.id in kept):
             for file in name_table_files(experiment.name + FINAL_SUFFIX):
                 (folders[experiment.id] / file).unlink(missing_ok=True)
 
 
 def build_tables(
-    selection: Selection, results: Results, prepared: PreparedDatasets, origin: str = ""
+    resolved: ResolvedStudy, results: Results, prepared: PreparedDatasets, origin: str = ""
 ) -> dict[str, Table]:
     """Return the tables by id, with the numbers of all runs that have finished so far, compared with the paper."""
-    expansions = _shown_runs(selection, results)
+    expansions = _shown_runs(resolved, results)
     tables = {}
-    for name, layout in selection.layouts.items():
+    for name, layout in resolved.layouts.items():
         expansion = expansions.get(name)
         shown = layout
         if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
             shown = _quote_other_cells(layout, expansion)
-        tables[name] = replace(build_table(shown, expansion, results, selection.profile, prepared), origin=origin)
+        tables[name] = replace(build_table(shown, expansion, results, resolved.profile, prepared), origin=origin)
     return tables
 
 
@@ -127,9 +127,9 @@ def _quote_other_cells(layout: TableLayout, expansion: ExpandedTable) -> TableLa
     return replace(layout, quoted=tuple(quoted))
 
 
-def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTable]:
+def _shown_runs(resolved: ResolvedStudy, results: Results) -> dict[str, ExpandedTable]:
     """Return the experiments, omitting cells that were not requested and have no result."""
-    shown = {one.table: resolve_best_baseline(one, results) for one in selection.expansions}
+    shown = {one.table: resolve_best_baseline(one, results) for one in resolved.expansions}
     for name, expansion in shown.items():
         cells = list_requested_cells(expansion)
         if len(cells) < len(expansion.cells):
@@ -138,15 +138,15 @@ def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTab
     return shown
 
 
-def _start_report(selection: Selection, tables: Mapping[str, Table], judged: Mapping[str, Table]) -> Report:
+def _start_report(resolved: ResolvedStudy, tables: Mapping[str, Table], judged: Mapping[str, Table]) -> Report:
     """Return a report without files. If the results come from an exported file, its first line states their origin."""
     exported = [table for table in (*tables.values(), *judged.values()) if table.exported_commits]
     origin = describe_origin(*exported)
-    return Report({name: tables[name] for name in selection.tables}, lines=[origin] if origin else [])
+    return Report({name: tables[name] for name in resolved.tables}, lines=[origin] if origin else [])
 
 
 def write_report(
-    selection: Selection,
+    resolved: ResolvedStudy,
     tables: dict[str, Table],
     judged: dict[str, Table],
     results: Results,
@@ -161,21 +161,21 @@ def write_report(
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
-    report = _start_report(selection, tables, judged)
-    expansions = _shown_runs(selection, results)
+    report = _start_report(resolved, tables, judged)
+    expansions = _shown_runs(resolved, results)
     # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
     report.lines += [
         f"{tables[name].layout.name} has no results with the current settings, so its files were not overwritten"
         for name in sorted(kept)
     ]
-    figures = [one for one in selection.figures if not set(one.table_ids()) <= set(kept)]
-    drawn = _write_paper_figures(figures, tables, selection.expansions, results, folders)
+    figures = [one for one in resolved.figures if not set(one.table_ids()) <= set(kept)]
+    drawn = _write_paper_figures(figures, tables, resolved.expansions, results, folders)
 
     def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
         return Page(
-            profile=selection.profile,
+            profile=resolved.profile,
             tables=shown,
             expansions=tuple(expansions[name] for name in names if name in expansions),
             results=results,
@@ -184,10 +184,10 @@ def write_report(
         )
 
     judgements = judge_findings(judged) if judged else []
-    printed = narrow_to_selected_cells(selection, {name: tables[name] for name in written})
+    printed = narrow_to_selected_cells(resolved, {name: tables[name] for name in written})
     for name, paths in written.items():
         advice: list[str] = []
-        if not selection.experiments[name].is_packaged:
+        if not resolved.experiments[name].is_packaged:
             advice += _advise_on_scale(tables[name], expansions[name])
             paths.extend(_write_custom_page(build_page([name]), folders[name]))
         if name in printed:
@@ -199,10 +199,10 @@ def write_report(
         report.add_files("figure", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"figures skipped (no results yet): {', '.join(empty)}")
-    _warn_of_findings(report, judgements, narrow_to_selected_cells(selection, judged), printed)
-    _add_findings(report, judgements, selection.profile, folders, kept)
-    if selection.request.everything:
-        papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
+    _warn_of_findings(report, judgements, narrow_to_selected_cells(resolved, judged), printed)
+    _add_findings(report, judgements, resolved.profile, folders, kept)
+    if resolved.request.everything:
+        papers = [name for name in resolved.tables if resolved.experiments[name].is_packaged]
         page = replace(build_page(papers), judgements=tuple(judgements))
         report.add_files("page", [write_page(page, folders[papers[0]], "index")])
     return report
@@ -219,12 +219,12 @@ def _add_findings(
         report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
-def narrow_to_selected_cells(selection: Selection, tables: Mapping[str, Table]) -> Mapping[str, Table]:
+def narrow_to_selected_cells(resolved: ResolvedStudy, tables: Mapping[str, Table]) -> Mapping[str, Table]:
     """Return the tables as the terminal shows them: with `--cell`, only the selected cells."""
-    if not selection.patterns:
+    if not resolved.patterns:
         return tables
     selected = {
-        one.table: select_cells(tables[one.table], one.cells) for one in selection.requested if one.table in tables
+        one.table: select_cells(tables[one.table], one.cells) for one in resolved.requested if one.table in tables
     }
     return {name: table for name, table in selected.items() if table.numbers}
 
@@ -310,7 +310,7 @@ def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:
 
 
 def write_paper(
-    selection: Selection,
+    resolved: ResolvedStudy,
     tables: dict[str, Table],
     judged: dict[str, Table],
     results: Results,
@@ -325,36 +325,36 @@ def write_paper(
     from harness.reporting import paper  # noqa: PLC0415  # imports matplotlib
     from harness.reporting.figures import paper_figure, sweeps  # noqa: PLC0415  # imports matplotlib
 
-    profile = selection.profile
+    profile = resolved.profile
     if not any(table.has_results for table in tables.values()):
         raise UserError(
             f"these tables have no finished runs with the {profile} profile, so there is nothing to report",
             f"run a table first, for example `harness run 5b --profile {profile}`",
         )
-    report = _start_report(selection, tables, judged)
+    report = _start_report(resolved, tables, judged)
     shown = {}
     unfinished = []
     for name, table in report.tables.items():
-        is_named = not (selection.request.everything and selection.experiments[name].is_packaged)
+        is_named = not (resolved.request.everything and resolved.experiments[name].is_packaged)
         if _are_finished(table.numbers.values()) or (is_named and table.has_results):
             shown[name] = table
         elif is_named or table.has_results:
             unfinished.append(name)
-    for table in narrow_to_selected_cells(selection, shown).values():
+    for table in narrow_to_selected_cells(resolved, shown).values():
         _add_warnings(report, table)
     if unfinished:
         report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
 
     judgements = judge_findings(judged or tables)
-    _warn_of_findings(report, judgements, narrow_to_selected_cells(selection, judged), shown)
+    _warn_of_findings(report, judgements, narrow_to_selected_cells(resolved, judged), shown)
 
-    figures = list(selection.figures)
-    if selection.request.everything:
+    figures = list(resolved.figures)
+    if resolved.request.everything:
         figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
-    drawings = [paper_figure.draw_paper_figure(figure, tables, selection.expansions, results) for figure in figures]
+    drawings = [paper_figure.draw_paper_figure(figure, tables, resolved.expansions, results) for figure in figures]
     drawings += map(sweeps.draw_sweep_figure, shown.values())
 
-    folder = parent / _name_paper_folder(selection, two_columns)
+    folder = parent / _name_paper_folder(resolved, two_columns)
     check_tables_writable(folder)
     content = paper.Paper(
         profile=profile,
@@ -374,10 +374,10 @@ def write_paper(
     return report
 
 
-def _name_paper_folder(selection: Selection, two_columns: bool) -> str:
+def _name_paper_folder(resolved: ResolvedStudy, two_columns: bool) -> str:
     """Name the folder after the first custom experiment, if any, so that the main PDF report is not overwritten."""
     parts = ["paper"]
-    if custom := [one for one in selection.experiments.values() if not one.is_packaged]:
+    if custom := [one for one in resolved.experiments.values() if not one.is_packaged]:
         parts.append(custom[0].id.removeprefix(f"{custom[0].table}-"))
     if two_columns:
         parts.append("two-columns")

@@ -47,7 +47,7 @@ from harness.study.datasets import ensure_datasets
 from harness.study.encoders.source_runs import refuse_unusable_sources
 from harness.study.mlflow_sync import BackgroundSync
 from harness.study.report import build_tables, find_folders, narrow_to_selected_cells
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.inputs import needs_rescoring
@@ -55,12 +55,12 @@ from harness.tracking.records import Record, RecordError
 from harness.tracking.results import Results
 
 
-def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
+def plan_execution(resolved: ResolvedStudy, site: Site, say: Say) -> Plan:
     """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
-    requested = [add_paper_names(expansion) for expansion in selection.requested]
-    plan = plan_runs(requested, selection.profile, site)
+    requested = [add_paper_names(expansion) for expansion in resolved.requested]
+    plan = plan_runs(requested, resolved.profile, site)
     local = _find_other_machine(plan, site)
-    if local is None or local.memory_gb or selection.patterns:
+    if local is None or local.memory_gb or resolved.patterns:
         return plan
     affordable = []
     for expansion in requested:
@@ -71,12 +71,12 @@ def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
         affordable.append(expansion.with_cells(set(expansion.cells) - expensive))
     if affordable == requested:
         return plan
-    return plan_runs(affordable, selection.profile, site)
+    return plan_runs(affordable, resolved.profile, site)
 
 
-def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
+def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and launch the missing runs; return a message for each run that has not finished."""
-    profile = selection.profile
+    profile = resolved.profile
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
         say(f"repeating runs whose weights were deleted when another candidate was selected: {titles}")
@@ -97,7 +97,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     if len(ready.missing) < len(plan.missing):
         _announce(ready, site, say)
     suggest_bfloat16(ready, site, say)
-    rewrite = partial(_rewrite_tables, selection, site, say, _find_tables_with_a_seed(plan))
+    rewrite = partial(_rewrite_tables, resolved, site, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray
     outcome = execute(ready, site, say, rewrite)
     done = [run for run in ready.missing if outcome.statuses.get(run.key) == "done"]
@@ -111,7 +111,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         print_notice(line)
     if rescued:  # this job has skipped the runs that depend on them, and the other job may have ended
         say(f"another command has finished runs that had failed here: {name_runs(rescued)}")
-        return execute_missing(plan_runs(plan.expansions, profile, site), selection, site, say, debug=debug)
+        return execute_missing(plan_runs(plan.expansions, profile, site), resolved, site, say, debug=debug)
     if not failures:
         failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
     return problems + failures
@@ -149,11 +149,11 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
     return tables
 
 
-def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set[str]) -> None:
+def _rewrite_tables(resolved: ResolvedStudy, site: Site, say: Say, with_a_seed: set[str]) -> None:
     """Write the tables from the results so far, and announce when a table's first seed is complete."""
-    tables = build_tables(selection, Results(site.runs), PreparedDatasets())
-    folders = find_folders(selection, selection.profile)
-    for name in selection.tables:
+    tables = build_tables(resolved, Results(site.runs), PreparedDatasets())
+    folders = find_folders(resolved, resolved.profile)
+    for name in resolved.tables:
         table = tables[name]
         if not table.has_results:
             continue
@@ -162,8 +162,8 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set
         awaits_more = any(number.status == "partial" for number in table.expected_numbers)
         if has_a_seed and awaits_more and name not in with_a_seed:
             with_a_seed.add(name)
-            if len(selection.tables) == 1:
-                selected = narrow_to_selected_cells(selection, tables).get(name, table)
+            if len(resolved.tables) == 1:
+                selected = narrow_to_selected_cells(resolved, tables).get(name, table)
                 for line in render_markdown(selected).split("\n"):
                     say(line)
             say(f"first seed complete; later seeds will update {display_path(folders[name] / table.layout.name)}.md")

@@ -22,7 +22,7 @@ from harness.core.files import read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import definitions_root, use_definitions
 from harness.launch.slurm.submit import list_job_ids
-from harness.study.targets import Request, Selection
+from harness.study.targets import Request, ResolvedStudy
 
 JOBS_FOLDER = "jobs"  # in HARNESS_HOME
 JOB_FILE = "job.json"
@@ -38,12 +38,12 @@ class Job:
     cells: tuple[str, ...]
 
 
-def write_job(selection: Selection, home: Path) -> Path:
+def write_job(resolved: ResolvedStudy, home: Path) -> Path:
     """Write the folder of a new job, and return it."""
     folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
     copies = FileCopies()
-    experiments = tuple(_freeze(copies.refer_to_copies(one, folder)) for one in selection.request.experiments)
-    job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
+    experiments = tuple(_freeze(copies.refer_to_copies(one, folder)) for one in resolved.request.experiments)
+    job = Job(replace(resolved.request, experiments=experiments), resolved.profile, resolved.patterns)
     copies.write(folder)
     for name in ("experiments", "tables"):
         shutil.copytree(

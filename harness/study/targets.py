@@ -75,7 +75,7 @@ Refusals = dict[str, list[str]]  # the skipped targets, grouped by reason
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """The experiments and figures to produce, fully resolved so that redefining a name cannot change them.
+    """The experiments and figures to produce, written out in full so that redefining a name cannot change them.
 
     Attributes:
         experiments: all required experiments, including the experiments behind figures.
@@ -96,7 +96,7 @@ class Request:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Selection:
+class ResolvedStudy:
     """A request, expanded into runs for one profile.
 
     Attributes:
@@ -142,16 +142,16 @@ class Selection:
             expansions = [one.with_cells(matching) for one in expansions]
         return [one for one in expansions if one.cells]
 
-    def with_definition(self, experiment: Experiment) -> Selection:
+    def with_definition(self, experiment: Experiment) -> ResolvedStudy:
         """Return a copy with an experiment's definition replaced. The new definition must give the same runs."""
         experiments = tuple(experiment if one.id == experiment.id else one for one in self.request.experiments)
         return replace(self, request=replace(self.request, experiments=experiments))
 
-    def with_seeds(self, results: Results) -> Selection:
+    def with_seeds(self, results: Results) -> ResolvedStudy:
         """Return a copy in which each table also has the further seeds that it has finished."""
         return replace(self, expansions=tuple(choose_seeds(one, results) for one in self.expansions))
 
-    def with_finals(self, results: Results) -> Selection:
+    def with_finals(self, results: Results) -> ResolvedStudy:
         """Return a copy in which each search has the final table that follows from these results, or none."""
         expansions = [one for one in self.expansions if one.name == name_owner(one.name)]
         finals = []
@@ -198,9 +198,9 @@ def find_target_profile(targets: Sequence[Target], options: Mapping[str, Any], s
     return choose_profile(profiles)
 
 
-def select_experiments(
+def resolve_targets(
     targets: Sequence[Target], options: Mapping[str, Any], importer: Importer, source: Source | None = None
-) -> Selection:
+) -> ResolvedStudy:
     """Apply options to targets. Skip incompatible targets with a warning, or raise ConfigError if none is left."""
     options = dict(options)
     shorthands = options.pop("shorthands", {})  # only the command line has them
@@ -338,29 +338,29 @@ def _drop_repetitions(experiments: Sequence[Experiment]) -> tuple[Experiment, ..
     return tuple(by_id.values())
 
 
-def select_request(request: Request, profile: str) -> Selection:
-    """Expand a request that `select_experiments` has already created and validated."""
+def resolve_request(request: Request, profile: str) -> ResolvedStudy:
+    """Expand a request that `resolve_targets` has already created and validated."""
     expansions = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
     return _add_figures(request, expansions, profile)
 
 
-def select_findings(selection: Selection, results: Results) -> Selection:
+def resolve_findings(resolved: ResolvedStudy, results: Results) -> ResolvedStudy:
     """Return only the cells of the requested findings, which may have more seeds than the rest of their tables."""
-    tables = _read_tables_of_findings(["findings"], is_modified=False) if selection.request.findings else []
+    tables = _read_tables_of_findings(["findings"], is_modified=False) if resolved.request.findings else []
     experiments = []
     for table in tables:
-        experiment = selection.experiments[table.id]
+        experiment = resolved.experiments[table.id]
         experiments.append(replace(experiment, seed_count=experiment.seed_count or max(len(table.seeds), USUAL_SEEDS)))
-    request = Request(experiments=tuple(experiments), tables=(), findings=selection.request.findings)
-    findings = select_request(request, selection.profile)
-    default = read_profile(selection.profile).seeds
-    counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in selection.expansions}
+    request = Request(experiments=tuple(experiments), tables=(), findings=resolved.request.findings)
+    findings = resolve_request(request, resolved.profile)
+    default = read_profile(resolved.profile).seeds
+    counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in resolved.expansions}
     expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
     return replace(findings, expansions=tuple(expansions))
 
 
-def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> Selection:
-    """Build the selection with its figures. Tables needed only for figures or findings keep just the cells shown."""
+def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> ResolvedStudy:
+    """Resolve a request with its figures. Tables needed only for figures or findings keep just the cells shown."""
     by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
     shown = [expansions[name] for name in request.tables if name in expansions]
     figures = _adapt_figures([FIGURES[name] for name in request.figures], by_table, shown)
@@ -371,7 +371,7 @@ def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], prof
         for finding in findings:
             cells.update(cell for table, cell in finding.places if table == name)
         needed[name] = expansions[name].with_cells(cells)
-    return Selection(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
+    return ResolvedStudy(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
 
 
 def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) -> set[str]:

@@ -184,13 +184,13 @@ def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> No
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
 def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_columns(tmp_path: Path) -> None:
-    selection = Study("tables", profile="imagenet").selection
-    results = Reproduction(selection)
-    tables = build_tables(selection, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
-    source, pdf = write_paper(selection, tables, {}, results, tmp_path, two_columns=False).files
+    resolved = Study("tables", profile="imagenet").resolved
+    results = Reproduction(resolved)
+    tables = build_tables(resolved, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
+    source, pdf = write_paper(resolved, tables, {}, results, tmp_path, two_columns=False).files
     assert pdf.read_bytes().startswith(b"%PDF")
     assert len(list(source.parent.glob("tables/*"))) == len(tables) - 1, "only Table 10 needs prepared data"
-    assert len(list(source.parent.glob("figures/*.pdf"))) == len(selection.figures)
+    assert len(list(source.parent.glob("figures/*.pdf"))) == len(resolved.figures)
     assert not re.search("Overfull|too large|undefined", source.with_suffix(".log").read_text(errors="replace"))
     assert b"/Type3" not in (source.parent / "figures" / "figure3b.pdf").read_bytes()
 

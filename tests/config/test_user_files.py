@@ -48,7 +48,7 @@ def write(name: str, text: str, extends: str = BYOL) -> str:
 
 
 def expand(*targets: str, **options: Any) -> dict[str, Any]:
-    (table,) = Study(targets, seeds=1, **options).selection.expansions
+    (table,) = Study(targets, seeds=1, **options).resolved.expansions
     return {replicate.cell: replicate for replicate in table.replicates}
 
 
@@ -335,7 +335,7 @@ def test_a_built_in_table_overrides_the_epochs_and_dataset_of_a_recipe(recipe: s
     assert (row.encoder.schedule.epochs, row.encoder.images) == (byol.encoder.schedule.epochs, byol.encoder.images)
     assert row.evaluation.data.dataset == byol.evaluation.data.dataset
     study = Study("1a", method=recipe, profile=profile)
-    (layout,) = study.selection.layouts.values()
+    (layout,) = study.resolved.layouts.values()
     assert set(layout.notes) & {note.partition(": ")[2] for note in study.plan().notes if "schedule.epochs" in note}
 
 
@@ -438,8 +438,8 @@ def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() ->
 
 def test_a_queued_job_keeps_literal_values() -> None:
     study = Study(write("mine.yaml", "epochs: 1000"))
-    with open_job(write_job(study.selection, study.site.home)) as queued:
-        (table,) = Study(queued.request).selection.expansions
+    with open_job(write_job(study.resolved, study.site.home)) as queued:
+        (table,) = Study(queued.request).resolved.expansions
     assert table.replicates[0].settings["schedule.epochs"] == 1000
 
 

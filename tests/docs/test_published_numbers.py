@@ -14,7 +14,7 @@ from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.formats.markdown import escape_markdown
 from harness.reporting.formats.notes import describe_origin
-from harness.study.targets import select_findings
+from harness.study.targets import resolve_findings
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
@@ -50,7 +50,7 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
         for number in table.expected_numbers:
             assert number.status == "complete", name
 
-    shown = {key for expansion in study.selection.expansions for key in expansion.runs()}
+    shown = {key for expansion in study.resolved.expansions for key in expansion.runs()}
     assert shown.issuperset(ResultsFile(RESULTS / "laptop.json.gz").keys()), "every recorded seed is shown"
     (findings,) = (path for path in report.files if path.name == "findings.csv")
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
@@ -72,7 +72,7 @@ def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given()
 def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_checkout: Path) -> None:
     """Table 16 shares its BYOL baseline with Table 5b, so only that cell has three seeds in this file."""
     file = export_table_5(own_checkout)
-    findings = select_findings(harness.Study("findings", source=file).selection, ResultsFile(file))
+    findings = resolve_findings(harness.Study("findings", source=file).resolved, ResultsFile(file))
     seeds = {one.table: len(one.seeds) for one in findings.expansions}
     assert (seeds["5b"], seeds["16"]) == (3, 1)
 

@@ -54,13 +54,13 @@ def find_notes(experiment: str, *names: str) -> list[str]:
     """Return the notes on caveats with these names; the runs folder, a results file and MLflow must give the same."""
     found = []
     site = read_site()
-    selection = Study(experiment).selection
+    resolved = Study(experiment).resolved
     home = Results(site.runs)
     write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
     mlflow = Source(site.tracking_uri)
     mlflow.select([experiment])
     for results in (home, ResultsFile(file), mlflow.results):
-        (table,) = build_tables(selection, results, PreparedDatasets()).values()
+        (table,) = build_tables(resolved, results, PreparedDatasets()).values()
         caveats = [caveat for of_cell in table.caveats.values() for caveat in of_cell if mentions(caveat, *names)]
         found.append([line for line in note_lines(table) if any(caveat in line for caveat in caveats)])
     assert found[0] == found[1] == found[2]

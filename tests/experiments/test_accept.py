@@ -45,7 +45,7 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose learning rates are unscaled."""
     study = Study(CHECKOUT / "experiments" / "accept_cifar10.yaml", profile="imagenet")
-    (expansion,) = study.selection.expansions
+    (expansion,) = study.resolved.expansions
     (replicate,) = expansion.replicates
     run, probe = replicate.pretraining, replicate.evaluation
     schedule, optimizer = run.schedule, run.optimizer
@@ -61,7 +61,7 @@ def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     assert (run.data.split, probe.data.train) == ("train+valid", "train+valid")
     assert (run.images, probe.data.dataset, probe.data.image_size) == (50_000, "cifar10", 32)
     assert replicate.at_paper_scale, "otherwise the table gives no verdict"
-    (layout,) = study.selection.layouts.values()
+    (layout,) = study.resolved.layouts.values()
     assert layout.paper["byol"][replicate.test_metric].mean == 91.92
 
 

@@ -160,7 +160,7 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     runs: RunsFolder,
     hold: Callable[[str], Attempt],
 ) -> None:
-    (expansion,) = Study("byol", **options).selection.requested
+    (expansion,) = Study("byol", **options).resolved.requested
     replicate = expansion.replicates[0]
     queue = RunQueue(planned(expansion), runs)
     run = queue.left[replicate.evaluation_key]

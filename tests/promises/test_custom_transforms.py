@@ -17,7 +17,7 @@ from harness.cli import main
 from harness.planning.cost import read_network_costs
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.study.slurm_job import open_job, write_job
-from harness.study.targets import select_request
+from harness.study.targets import resolve_request
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run_here, watch_updates
@@ -100,7 +100,7 @@ def test_declared_crops_cost_as_much_as_built_in_ones() -> None:
 
 def test_the_notes_name_no_built_in_augmentation_of_a_transform() -> None:
     Path("mine.py").write_text(BUILDER)
-    (expansion,) = harness.Study("table5b", seeds=1, set=MINE).selection.expansions
+    (expansion,) = harness.Study("table5b", seeds=1, set=MINE).resolved.expansions
     changed = {one.setting for cell in expansion.replicates for one in (*cell.replaced, *cell.converted)}
     assert {name for name in changed if name.startswith("data.views")} == {"data.views.transform.sha256"}
 
@@ -108,10 +108,10 @@ def test_the_notes_name_no_built_in_augmentation_of_a_transform() -> None:
 def test_a_job_keeps_the_transform_that_was_submitted(project: Path) -> None:
     key = plan_file().key
     study = harness.Study("byol", seeds=1, evaluate="none", set=MINE)
-    folder = write_job(study.selection, project / "home")
+    folder = write_job(study.resolved, project / "home")
     Path("mine.py").unlink()
     with open_job(folder) as job:
-        (expansion,) = select_request(job.request, job.profile).expansions
+        (expansion,) = resolve_request(job.request, job.profile).expansions
     assert list(expansion.runs()) == [key]
 
 

@@ -32,7 +32,7 @@ def write(name: str, **content: Any) -> str:
 
 
 def expand(*targets: str, **options: Any) -> ExpandedTable:
-    (table,) = Study(targets, seeds=1, **options).selection.expansions
+    (table,) = Study(targets, seeds=1, **options).resolved.expansions
     return table
 
 
@@ -120,16 +120,16 @@ def test_a_value_that_every_preset_removes_is_refused_but_not_for_the_winner_of_
 
 def test_a_caption_has_the_value_of_the_rows_that_apply_it() -> None:
     study = Study("byol", set={"first.color_jitter_prob": 0.5}, grid={"augmentations": ["crop_only", "byol"]})
-    (layout,) = study.selection.layouts.values()
+    (layout,) = study.resolved.layouts.values()
     assert "0.5" in layout.caption
 
 
 @pytest.mark.slow
 def test_a_caption_names_the_weights_of_a_recipe_and_every_evaluation_dataset() -> None:
-    (layout,) = Study(write("mine.yaml", extends="byol", weights=WEIGHTS)).selection.layouts.values()
+    (layout,) = Study(write("mine.yaml", extends="byol", weights=WEIGHTS)).resolved.layouts.values()
     assert Path(WEIGHTS).name in layout.caption
     study = Study([], encoder=WEIGHTS, grid={"evaluate.dataset": ["digits", "pets-synthetic"]})
-    (layout,) = study.selection.layouts.values()
+    (layout,) = study.resolved.layouts.values()
     assert mentions(layout.caption, "digits", "pets-synthetic")
 
 

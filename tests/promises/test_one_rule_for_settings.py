@@ -67,7 +67,7 @@ def in_own_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def expand(*targets: str, **options: Any) -> ExpandedTable:
-    (table,) = Study(targets, seeds=1, **options).selection.expansions
+    (table,) = Study(targets, seeds=1, **options).resolved.expansions
     return table
 
 
@@ -204,7 +204,7 @@ def test_a_table_of_the_paper_says_which_values_it_replaces(table: str, name: st
 def test_table_17_ablates_the_recipe_that_replaces_its_own() -> None:
     Path("t17.yaml").write_text(f"extends: table17\nrecipe: {write_recipe({'blur_prob': 0.5})}")
     study = Study("t17.yaml", seeds=1)
-    (table,) = study.selection.expansions
+    (table,) = study.resolved.expansions
     blur = {cell: used.get("data.views.first.blur_prob") for cell, used in table.cell_settings.items()}
     assert (blur["byol_remove_flip"], blur["byol_remove_blur"], blur["byol_crop_only"]) == (0.5, 0, 0)
     assert any(mentions(note, "blur_prob", "remove", "blur") for note in study.plan().notes)

@@ -104,7 +104,7 @@ def test_an_evaluation_keeps_the_interpolation_that_it_states(source: str) -> No
 
 def test_a_normalisation_for_a_whole_table_singles_out_no_row() -> None:
     study = harness.Study("table5b", seeds=1, set={"data.mean": list(MEAN), "data.std": list(STD)})
-    (expansion,) = study.selection.expansions
+    (expansion,) = study.resolved.expansions
     assert "untrained" in expansion.cells
     assert notable_replacements(expansion.replicates) == {}
 

@@ -39,11 +39,11 @@ RECORDED = CHECKOUT / "docs/results/laptop.json.gz"
 
 def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> Table:
     """Return a table at the paper's scale in which SimCLR's cells have one series of scores, and the others another."""
-    selection = Study(name, profile="imagenet", **options).selection
+    resolved = Study(name, profile="imagenet", **options).resolved
     results = GeneratedResults(
-        selection.expansions, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
+        resolved.expansions, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
     )
-    return build_tables(selection, results, PreparedDatasets())[name]
+    return build_tables(resolved, results, PreparedDatasets())[name]
 
 
 @pytest.mark.usefixtures("own_checkout")

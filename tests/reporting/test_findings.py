@@ -20,7 +20,7 @@ from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.study.report import build_tables
 from harness.study.study import Study
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction
@@ -32,17 +32,17 @@ UNMARKED = [words for kind, words in VERDICTS.items() if not kind.endswith("one 
 
 
 @pytest.fixture(scope="module")
-def selection() -> Selection:
-    return Study("findings", profile="imagenet").selection
+def resolved() -> ResolvedStudy:
+    return Study("findings", profile="imagenet").resolved
 
 
-def reproduce(selection: Selection, means: Mapping[str, float] | None = None) -> dict[str, Table]:
-    return build_tables(selection, Reproduction(selection, means=means), PreparedDatasets())
+def reproduce(resolved: ResolvedStudy, means: Mapping[str, float] | None = None) -> dict[str, Table]:
+    return build_tables(resolved, Reproduction(resolved, means=means), PreparedDatasets())
 
 
 @pytest.fixture(scope="module")
-def perfect(selection: Selection) -> dict[str, Table]:
-    return reproduce(selection)
+def perfect(resolved: ResolvedStudy) -> dict[str, Table]:
+    return reproduce(resolved)
 
 
 def judge(tables: Mapping[str, Table]) -> dict[tuple[str, ...], Judgement]:
@@ -75,9 +75,9 @@ def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(
                 assert one.difference.ours == pytest.approx(one.difference.paper, abs=0.7)
 
 
-def test_reversed_findings_are_said_to_differ(selection: Selection) -> None:
+def test_reversed_findings_are_said_to_differ(resolved: ResolvedStudy) -> None:
     means = {"5b:simclr": 75.0, "5b:nopred_ema_beta0": 60.0, "17:simclr_crop_only": 65.0, "1a:simclr": 75.0}
-    judgements = judge(reproduce(selection, means))
+    judgements = judge(reproduce(resolved, means))
     contrary = {words: kind for kind, words in VERDICTS.items() if kind.startswith("opposite")}
     assert {cells: contrary[one.verdict] for cells, one in judgements.items() if one.verdict in contrary} == {
         ("5b", "byol", "simclr"): "opposite direction",
@@ -89,8 +89,8 @@ def test_reversed_findings_are_said_to_differ(selection: Selection) -> None:
 
 
 @pytest.mark.slow
-def test_a_tie_and_a_collapse_of_some_seeds_take_no_side(selection: Selection) -> None:
-    judgements = judge(reproduce(selection, {"5a:tau_0.9": 72.5, "5a:stop_gradient": 6.0}))
+def test_a_tie_and_a_collapse_of_some_seeds_take_no_side(resolved: ResolvedStudy) -> None:
+    judgements = judge(reproduce(resolved, {"5a:tau_0.9": 72.5, "5a:stop_gradient": 6.0}))
     assert judgements["5a", "tau_0.99", "tau_0.9"].verdict == VERDICTS["inconclusive"]
     mixed = judgements["5a", "stop_gradient"]
     assert mixed.collapsed in (1, 2)
@@ -99,8 +99,8 @@ def test_a_tie_and_a_collapse_of_some_seeds_take_no_side(selection: Selection) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("top1", "verdict"), [(68, "close"), (75, "different"), (60, "different")])
-def test_a_gap_of_either_sign_speaks_against_a_match(selection: Selection, top1: float, verdict: str) -> None:
-    judgements = judge_findings(reproduce(selection, {"raft1:tanraft_lp": top1}))
+def test_a_gap_of_either_sign_speaks_against_a_match(resolved: ResolvedStudy, top1: float, verdict: str) -> None:
+    judgements = judge_findings(reproduce(resolved, {"raft1:tanraft_lp": top1}))
     assert [one.verdict for one in judgements if "tanraft_lp" in one.finding.matches] == [verdict]
 
 
@@ -144,7 +144,7 @@ def test_one_recorded_seed_gives_verdicts_that_are_marked_as_one_run(
 
 def test_changed_settings_are_refused() -> None:
     changed = {"objective.tau_base": 0.9}
-    assert Study("5b", set=changed).selection
+    assert Study("5b", set=changed).resolved
     with pytest.raises(ConfigError):
         Study("findings", set=changed)
     assert main(["report", "findings", "--set", "objective.tau_base=0.9"]) == 2

@@ -93,14 +93,14 @@ def test_results_on_chosen_data_are_not_named_after_imagenet() -> None:
     frame = study.results()
     assert set(frame["metric"]) == {"linear.top1", "linear.valid.top1", "knn.top1", "knn.valid.top1"}
     assert set(frame["cell"]) == {"byol", "byol.knn", "untrained", "untrained.knn"}
-    (table,) = build_tables(study.selection, MemoryStore(), PreparedDatasets()).values()
+    (table,) = build_tables(study.resolved, MemoryStore(), PreparedDatasets()).values()
     assert "knn.top1" in render_details(table)
 
 
 @pytest.mark.usefixtures("elsewhere")
 def test_swept_mappings_can_be_told_apart() -> None:
     study = harness.Study("byol", grid={"optimizer": [{"name": name, "base_lr": 0.1} for name in ("adam", "sgd")]})
-    (expansion,) = study.selection.expansions
+    (expansion,) = study.resolved.expansions
     labels = [str(row["optimizer"]) for row in expansion.row_values.values()]
     assert ["adam" in label for label in labels] == [True, False]
     assert study.results().groupby("optimizer").ngroups == 2

@@ -227,7 +227,7 @@ def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
     encoder = CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl"
     study = Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32})
     lines = study.run().lines
-    probe = study.selection.expansions[0].replicates[0].evaluation_config
+    probe = study.resolved.expansions[0].replicates[0].evaluation_config
     assert probe.cross_validates
     assert mentions("\n".join(lines), probe.title, probe.note)
     assert any(mentions(line, "few", 6, INTERVAL_NAME) for line in lines), "the number of test images"

@@ -216,7 +216,7 @@ def test_any_key_may_have_any_type(value: object) -> None:
         *({"cells": [{"id": "a", key.name: value}]} for key in fields(CellEntry)),
     ):
         try:
-            layouts = read_study(define(keys)).selection.layouts
+            layouts = read_study(define(keys)).resolved.layouts
         except ConfigError:
             continue
         assert r"\x1b" not in repr(layouts), keys

@@ -95,15 +95,15 @@ def _add_row(table: str, *encoders: str, **labels: str) -> str:
 @pytest.mark.parametrize("table", soak_except(CUSTOM_CELLS, "1a", "3", "4a"))
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
-    selection = Study(table, encoder="byol", profile="imagenet").selection
-    (whole,), (chosen,) = selection.expansions, selection.requested
+    resolved = Study(table, encoder="byol", profile="imagenet").resolved
+    (whole,), (chosen,) = resolved.expansions, resolved.requested
     assert len(chosen.cells) == CUSTOM_CELLS[table]
     assert not any(spec.is_pretraining for spec in chosen.runs().values())
     protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}
     for replicate in chosen.replicates:
         assert replicate.encoder.is_imported
         assert replicate.evaluation_config == protocols[whole.custom_cells[replicate.cell].repeats, replicate.seed]
-    (layout,) = selection.layouts.values()
+    (layout,) = resolved.layouts.values()
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert [shown.count(cell) for cell in chosen.cells] == [1] * CUSTOM_CELLS[table]
     assert all(key in (*layout.columns, "cell", "cells") for row in layout.rows for key in row)

@@ -54,7 +54,7 @@ def write_class(decorator: str = "", **lines: str) -> str:
 
 
 def expand(*methods: str, **options: Any) -> ExpandedTable:
-    (expansion,) = Study(method=list(methods), **options).selection.expansions
+    (expansion,) = Study(method=list(methods), **options).resolved.expansions
     return expansion
 
 
@@ -161,7 +161,7 @@ def test_a_recipe_may_describe_a_class_or_depend_on_overrides() -> None:
 
 def test_the_multiplier_of_a_recipe_file_keeps_the_key_of_a_class_without_a_predictor() -> None:
     Path("fast.yaml").write_text("extends: byol_r50_300ep\noptimizer: {predictor_lr_multiplier: 10}")
-    (expansion,) = Study("fast.yaml", method=["moco", "simsiam"]).selection.expansions
+    (expansion,) = Study("fast.yaml", method=["moco", "simsiam"]).resolved.expansions
     assert list_keys(expansion, "moco") == list_keys(expand("moco"), "moco")
     assert list_keys(expansion, "simsiam") != list_keys(expand("simsiam"), "simsiam")
 

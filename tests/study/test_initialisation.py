@@ -22,7 +22,7 @@ def expand(**settings: str) -> tuple[CellReplicate, CellReplicate]:
     """Return a pretraining spec with the laptop profile, and its untrained baseline."""
     model = {f"model.{name}": value for name, value in settings.items()}
     study = Study("byol_r50_300ep", profile="laptop", seeds=1, set=model)
-    trained, untrained = study.selection.expansions[0].replicates
+    trained, untrained = study.resolved.expansions[0].replicates
     return trained, untrained
 
 

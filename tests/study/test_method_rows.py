@@ -28,7 +28,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.study.report import report_folder
 from harness.study.sharing import unpack_definition
 from harness.study.study import Study
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT
@@ -62,12 +62,12 @@ def _add_method(table: str, path: str) -> str:
     return experiment.id
 
 
-def _select(table: str, *paths: str, profile: str = "imagenet") -> Selection:
-    return Study(table, method=paths, profile=profile, seeds=1).selection
+def _select(table: str, *paths: str, profile: str = "imagenet") -> ResolvedStudy:
+    return Study(table, method=paths, profile=profile, seeds=1).resolved
 
 
-def _pretrainings(selection: Selection) -> dict[str, PretrainSpec]:
-    return {one.cell: one.pretraining for one in selection.expansions[0].replicates if one.pretraining}
+def _pretrainings(resolved: ResolvedStudy) -> dict[str, PretrainSpec]:
+    return {one.cell: one.pretraining for one in resolved.expansions[0].replicates if one.pretraining}
 
 
 @pytest.mark.parametrize(
@@ -76,8 +76,8 @@ def _pretrainings(selection: Selection) -> dict[str, PretrainSpec]:
 )
 def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int, mine: str) -> None:
     """Check training, evaluation and seeds against BYOL's cell, and that each cell has one place in the table."""
-    selection = Study(table, method=mine, profile="imagenet").selection
-    (whole,), (chosen,) = selection.expansions, selection.requested
+    resolved = Study(table, method=mine, profile="imagenet").resolved
+    (whole,), (chosen,) = resolved.expansions, resolved.requested
     assert len(chosen.cells) == cells
     of_byol = {(replicate.cell, replicate.seed): replicate for replicate in whole.replicates}
     for replicate in chosen.replicates:
@@ -86,19 +86,19 @@ def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int
         model = replace(replicate.pretraining.model, predictor=byol.pretraining.model.predictor)
         assert replace(replicate.pretraining, objective=byol.pretraining.objective, model=model) == byol.pretraining
         assert replicate.evaluation_config == byol.evaluation_config
-    (layout,) = selection.layouts.values()
+    (layout,) = resolved.layouts.values()
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert [shown.count(cell) for cell in chosen.cells] == [1] * cells
 
 
 def test_a_row_names_the_encoder_that_was_trained(mine: str, tmp_path: Path) -> None:
     small = _write_method(tmp_path / "small.py", {"model.encoder": "resnet18"})
-    selection = _select("1b", mine, small)
-    (layout,) = selection.layouts.values()
+    resolved = _select("1b", mine, small)
+    (layout,) = resolved.layouts.values()
     rows = {row["cell"]: (row["method"], row.get("architecture"), row.get("width")) for row in layout.rows}
     assert rows["custom.mine"] == ("mine", "ResNet-50", "2\N{MULTIPLICATION SIGN}")
     assert rows["custom.small"] == ("small (resnet18)", None, None)
-    models = {cell: (spec.model.encoder, spec.model.width) for cell, spec in _pretrainings(selection).items()}
+    models = {cell: (spec.model.encoder, spec.model.width) for cell, spec in _pretrainings(resolved).items()}
     assert (models["custom.mine"], models["custom.small"]) == (("resnet50", 2), ("resnet18", 1))
 
 
@@ -107,10 +107,10 @@ def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path)
     path = _write_method(tmp_path / "mine.py", {"schedule.epochs": 200, "optimizer.base_lr": 0.03, **batch})
     row = _pretrainings(_select("1a", path))["custom.mine"]
     assert (row.schedule.epochs, row.schedule.batch_size, row.optimizer.base_lr) == (1000, 256, 0.03)
-    selection = _select("16", path)
-    column = _pretrainings(selection)["custom.mine_512"].schedule
+    resolved = _select("16", path)
+    column = _pretrainings(resolved)["custom.mine_512"].schedule
     assert (column.epochs, column.batch_size, column.bn_batch_size) == (300, 4096, 512)
-    (layout,) = selection.layouts.values()
+    (layout,) = resolved.layouts.values()
     _, of_recipe, of_table, on_tuning, *_ = layout.notes
     assert re.findall(r"\w+\.\w+", of_recipe) == ["optimizer.base_lr", "0.03"]
     assert mentions(of_table, "schedule.epochs", "schedule.batch_size", "schedule.bn_batch_size")
@@ -119,8 +119,8 @@ def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path)
 
 def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> None:
     moco = EXAMPLES / "moco.py"
-    selection = _select("1a", str(moco), mine, profile="laptop")
-    (layout,) = selection.layouts.values()
+    resolved = _select("1a", str(moco), mine, profile="laptop")
+    (layout,) = resolved.layouts.values()
     assert mentions(layout.caption, "MoCo", "mine")
     digest = hash_code(moco.read_bytes())[:16]
     assert mentions(layout.notes[0], "MoCo", "moco.py", digest, "temperature", 0.2, "queue", 65536)
@@ -140,8 +140,8 @@ def test_the_caption_tells_a_method_with_a_recipe_from_one_without(tmp_path: Pat
 @pytest.mark.parametrize("table", soak_except(["1a", "16"], "1a"))
 def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
     """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
-    selection = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).selection
-    (papers, own), layouts = selection.expansions, selection.layouts
+    resolved = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).resolved
+    (papers, own), layouts = resolved.expansions, resolved.layouts
     before, after = (build_table(layouts[one.table], one, Results()) for one in (papers, own))
     assert {
         cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
@@ -159,9 +159,9 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
 )
 def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_probe: bool) -> None:
     """Check that the note is always shown, and the probe only where it differs from BYOL's."""
-    selection = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
-    (expansion,) = selection.expansions
-    (layout,) = selection.layouts.values()
+    resolved = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
+    (expansion,) = resolved.expansions
+    (layout,) = resolved.layouts.values()
     text = render_markdown(build_table(layout, expansion, Results()))
     (own_note,) = {cell.method.note for cell in expansion.declared.values() if cell.method}
     (line,) = (line for line in text.splitlines() if own_note in line)
@@ -261,7 +261,7 @@ def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd:
         (line,) = capfd.readouterr().err.splitlines()
         assert mentions(line, *names.split())
     assert saved_names() == []
-    (table,) = Study(["5b", "17", "1a"], method=randaugment).selection.tables
+    (table,) = Study(["5b", "17", "1a"], method=randaugment).resolved.tables
     assert without_hashes(table) == "1a-with-rand"
     assert len(capfd.readouterr().err.splitlines()) == 2
 
@@ -283,7 +283,7 @@ def test_make_passes_methods_and_label() -> None:
 def test_only_a_small_profile_gives_moco_and_dino_batch_norm_in_their_heads(name: str, outputs: int) -> None:
     for profile, head_norm in (("laptop", True), ("imagenet", False)):
         study = Study(harness.experiment(method=EXAMPLES / f"{name}.py"), profile=profile, seeds=1)
-        spec = study.selection.expansions[0].replicates[0].pretraining
+        spec = study.resolved.expansions[0].replicates[0].pretraining
         assert (spec.objective.settings["head_norm"], spec.model.projector[-1]) == (head_norm, outputs)
 
 
@@ -291,4 +291,4 @@ def test_a_method_of_the_same_name_may_lack_settings_that_a_profile_scales(tmp_p
     path = tmp_path / "mine.py"
     path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
     study = Study(harness.experiment(method=path), seeds=1)
-    assert study.selection.expansions[0].replicates[0].pretraining.objective.settings == {}
+    assert study.resolved.expansions[0].replicates[0].pretraining.objective.settings == {}

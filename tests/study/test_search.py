@@ -211,8 +211,8 @@ def test_the_best_combination_keeps_the_label_of_its_method() -> None:
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     """Check a method on which the searched setting has no effect."""
     study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr")
-    (layout,) = study.selection.layouts.values()
-    (expansion,) = study.selection.requested
+    (layout,) = study.resolved.layouts.values()
+    (expansion,) = study.resolved.requested
     assert tuple(row["cell"] for row in layout.rows) == expansion.cells
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 
@@ -277,5 +277,5 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
 @pytest.mark.usefixtures("scorers")
 def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
-    assert Study("a").selection.tables == ("a", "a.best")
-    assert Study("a", profile="cifar10").selection.tables == ("a",)
+    assert Study("a").resolved.tables == ("a", "a.best")
+    assert Study("a", profile="cifar10").resolved.tables == ("a",)

@@ -72,7 +72,7 @@ def test_the_option_changes_no_key_and_no_name() -> None:
 def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None:
     declare(["run", *TRAINING, "--snapshot-every", "2"])
     site = read_site()
-    with open_job(write_job(harness.Study("mine").selection, site.home)) as job:
+    with open_job(write_job(harness.Study("mine").resolved, site.home)) as job:
         plan = harness.Study(job.request).plan().plan
     assert make_run_context(plan, site).snapshot_epochs == {plan.runs[0].key: (2,)}
 
@@ -164,7 +164,7 @@ def test_snapshots_compete_in_a_table_of_the_paper(write: Callable[..., Record])
 def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
     study.save(study.plan().plan)
-    (trials,) = study.selection.expansions
+    (trials,) = study.resolved.expansions
     finish(write, "epochs", dict.fromkeys(trials.cells, 50.0))
     first, second = expand_named("epochs.best").cells
     finish(write, "epochs.best", {first: 60.0, second: 70.0})

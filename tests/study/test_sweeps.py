@@ -172,7 +172,7 @@ def test_a_batch_size_override_keeps_a_smaller_bn_batch_size() -> None:
 def test_cells_that_differ_only_in_a_setting_without_effect_are_one(
     methods: list[str], grid: dict[str, list[Any]], cells: int
 ) -> None:
-    (expansion,) = Study(method=methods, grid=grid).selection.expansions
+    (expansion,) = Study(method=methods, grid=grid).resolved.expansions
     keys = [one.encoder_key for one in expansion.replicates if one.pretraining]
     assert len(keys) == len(set(keys)) == cells
 
@@ -201,7 +201,7 @@ def test_a_changed_table_keeps_the_seeds_of_the_profile(options: dict[str, Any],
 
 def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Callable[..., Record]) -> None:
     declare(["sweep", "15a", "--grid", "schedule.epochs=2,4", "--name", "mine"])
-    (expansion,) = Study("mine").selection.expansions
+    (expansion,) = Study("mine").resolved.expansions
     for place, replicate in enumerate(expansion.replicates):
         if replicate.pretraining:
             write(replicate.encoder, "done")
@@ -219,7 +219,7 @@ def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Call
     ],
 )
 def test_a_setting_may_need_the_values_of_the_grid(recipe: str, fixed: dict[str, Any], grid: dict[str, Any]) -> None:
-    (expansion,) = Study(recipe, set=fixed, grid=grid).selection.expansions
+    (expansion,) = Study(recipe, set=fixed, grid=grid).resolved.expansions
     assert [one.pretraining is None for one in expansion.replicates] == [False, False, True]
 
 

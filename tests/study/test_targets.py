@@ -40,20 +40,20 @@ def test_tables_or_no_target_selects_everything(names: list[str]) -> None:
 
 
 def test_a_figure_runs_only_its_own_cells() -> None:
-    (expansion,) = Study(["figureraft4"]).selection.requested
+    (expansion,) = Study(["figureraft4"]).resolved.requested
     assert expansion.table == "raft1"
     assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
     assert {replicate.cell for replicate in expansion.replicates} == set(expansion.cells)
 
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:
-    (alone,) = Study(["16"], seeds=1).selection.requested
-    assert Study(["figure3a", "16"], seeds=1).selection.requested == [alone]
+    (alone,) = Study(["16"], seeds=1).resolved.requested
+    assert Study(["figure3a", "16"], seeds=1).resolved.requested == [alone]
 
 
 def test_a_table_without_runs_has_no_cells_to_select() -> None:
     assert "6" not in table_ids()
-    assert Study(["6", "10"]).selection.requested == []
+    assert Study(["6", "10"]).resolved.requested == []
     with raises_naming(ConfigError, "--cell") as raised:
         Study(["6", "10"], cell="flip_prob").status()
     assert not mentions(raised.value, "flip_prob"), "no other name would do either"
@@ -76,7 +76,7 @@ def test_a_table_without_runs_has_no_cells_to_select() -> None:
 )
 def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[str, list[str]]) -> None:
     """Check that --cell accepts several names and patterns for several tables, and drops tables without a match."""
-    found = Study(["2a", "8"], seeds=1, cell=patterns).selection.requested
+    found = Study(["2a", "8"], seeds=1, cell=patterns).resolved.requested
     assert {one.table: list(one.cells) for one in found} == left
     for one in found:
         assert {replicate.cell for replicate in one.replicates} == set(one.cells)

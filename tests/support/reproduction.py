@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from random import Random
 
 from harness.specs.kinds import get_metric
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from tests.support.generated_results import GeneratedResultsWithRecords, generated_score
 from tests.support.memory_store import make_record
 
@@ -15,16 +15,16 @@ COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to
 
 
 class Reproduction(GeneratedResultsWithRecords):
-    """The results of all runs of a selection; `means` replaces published numbers, by cells such as `5b:byol`."""
+    """The results of all runs of a study; `means` replaces published numbers, by cells such as `5b:byol`."""
 
-    def __init__(self, selection: Selection, means: Mapping[str, float] | None = None) -> None:
-        super().__init__(selection.expansions)
-        self._fill_unpublished(selection)
+    def __init__(self, resolved: ResolvedStudy, means: Mapping[str, float] | None = None) -> None:
+        super().__init__(resolved.expansions)
+        self._fill_unpublished(resolved)
         draw = Random(0)
         measured: dict[str, dict[str, float]] = {}  # by key, because tables share runs
-        for expansion in selection.expansions:
+        for expansion in resolved.expansions:
             for replicate in expansion.replicates:
-                published = selection.layouts[expansion.table].paper.get(replicate.cell, {})
+                published = resolved.layouts[expansion.table].paper.get(replicate.cell, {})
                 replaced = (means or {}).get(f"{expansion.table}:{replicate.cell}")
                 for metric, number in published.items():
                     is_percent = get_metric(metric).unit == "percent"
@@ -39,10 +39,10 @@ class Reproduction(GeneratedResultsWithRecords):
         for key, results in measured.items():
             self._store(key, results, collapsed=self.records[key].flags.get("collapsed", False))
 
-    def _fill_unpublished(self, selection: Selection) -> None:
+    def _fill_unpublished(self, resolved: ResolvedStudy) -> None:
         """Give a score to the cells of which the papers only draw a point, or say nothing."""
-        for expansion in selection.expansions:
-            metrics = selection.layouts[expansion.table].metrics
+        for expansion in resolved.expansions:
+            metrics = resolved.layouts[expansion.table].metrics
             for replicate in expansion.replicates:
                 scores = {metric: generated_score(replicate.cell, metric, replicate.seed) for metric in metrics}
                 self._store(replicate.evaluation_key, scores, collapsed=False)

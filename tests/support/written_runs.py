@@ -34,7 +34,7 @@ def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seed
     The validation result of a finished run is 100 times its learning rate plus its seed, and its test result is 1 less.
     """
     study = Study("byol_r50_300ep", grid={"optimizer.base_lr": list(rates)}, seeds=seeds, name="rates")
-    (expansion,) = study.selection.expansions
+    (expansion,) = study.resolved.expansions
     save_experiment(expansion.experiment, expansion)
     add_to_index(study.site.home, expansion)
     trained = expansion.with_cells([replicate.cell for replicate in expansion.replicates if replicate.pretraining])

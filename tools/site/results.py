@@ -78,8 +78,8 @@ def describe_figure(drawing: Drawing) -> Iterator[str]:
 
 def draw_figures(study: Study, report: Report) -> list[Drawing]:
     results = ResultsFile(CHECKOUT / RESULTS)
-    selection = study.selection
-    drawings = [draw_paper_figure(one, report.tables, selection.expansions, results) for one in selection.figures]
+    resolved = study.resolved
+    drawings = [draw_paper_figure(one, report.tables, resolved.expansions, results) for one in resolved.figures]
     return list(filter(None, drawings))
 
 

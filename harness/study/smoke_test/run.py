@@ -26,7 +26,7 @@ from harness.study.mlflow_sync import sync_results
 from harness.study.report import report_folder
 from harness.study.running import check_custom_methods, check_custom_transforms, describe_failures, describe_run_notes
 from harness.study.smoke_test.shorten import map_short_to_full_keys, shorten_for_smoke_test
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsFolder
 
 
@@ -40,25 +40,25 @@ class SmokeTestResult:
     gpus: ClusterGpus = field(repr=False)
 
 
-def run_smoke_test(selection: Selection, real: Site, say: Say) -> SmokeTestResult:
+def run_smoke_test(resolved: ResolvedStudy, real: Site, say: Say) -> SmokeTestResult:
     """Launch short runs with the full runs' resources in a separate results directory, and write their tables."""
-    profile = selection.profile
+    profile = resolved.profile
     site = real.smoke_test
     folder = report_folder(f"{profile}-smoke-test")
     check_home_writable(real.home)
     check_tables_writable(folder)
-    once = [one.with_first_seeds(1) for one in selection.requested]
+    once = [one.with_first_seeds(1) for one in resolved.requested]
     short = shorten_for_smoke_test(once)
     with hold_lease(site.home / ".lease", partial(_refuse_second_smoke_test, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)
         check_custom_methods(plan, site, say, {})
         say(f"smoke test: trying {pluralize(len(plan.runs), 'type')} of run for a few steps; results in {site.home}")
-        runs = FullRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
+        runs = FullRuns(plan_runs(resolved.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(short, plan.runs, site)
         for expansion in short:
-            if expansion.table in selection.tables:
-                write_table(build_table(selection.layouts[expansion.table], expansion, results), folder)
+            if expansion.table in resolved.tables:
+                write_table(build_table(resolved.layouts[expansion.table], expansion, results), folder)
         records = site.runs.read_all(run.key for run in plan.runs)
         for key in records:
             _delete_large_files(site.runs, key)

@@ -24,7 +24,7 @@ from harness.reporting.figures.plotter import Plotter
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.report import build_tables
 from harness.study.study import Study
-from harness.study.targets import Selection
+from harness.study.targets import ResolvedStudy
 from tests.support.generated_results import (
     POINTS_PER_CURVE,
     GeneratedResultsWithRecords,
@@ -38,14 +38,16 @@ from tests.support.tiers import soak_except
 
 
 @cache
-def select(figure: str, profile: str = "imagenet", **options: Any) -> Selection:
-    return Study(f"figure{figure}", profile=profile, **options).selection
+def select(figure: str, profile: str = "imagenet", **options: Any) -> ResolvedStudy:
+    return Study(f"figure{figure}", profile=profile, **options).resolved
 
 
-def draw(selection: Selection, state: Callable[[str, int], str] = always_done, results: Any = None) -> Drawing | None:
-    results = results or GeneratedResultsWithRecords(selection.expansions, state)
-    tables = build_tables(selection, results, PreparedDatasets())
-    return draw_paper_figure(selection.figures[0], tables, selection.expansions, results)
+def draw(
+    resolved: ResolvedStudy, state: Callable[[str, int], str] = always_done, results: Any = None
+) -> Drawing | None:
+    results = results or GeneratedResultsWithRecords(resolved.expansions, state)
+    tables = build_tables(resolved, results, PreparedDatasets())
+    return draw_paper_figure(resolved.figures[0], tables, resolved.expansions, results)
 
 
 def read_points(drawing: Drawing, **equal: object) -> pd.DataFrame:
@@ -82,13 +84,13 @@ def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("figure", ["raft4", "raft5"])
 def test_the_uniformity_of_projections_is_never_drawn(figure: str) -> None:
-    selection = select(figure, seeds=1)
-    results = GeneratedResultsWithRecords(selection.expansions)
+    resolved = select(figure, seeds=1)
+    results = GeneratedResultsWithRecords(resolved.expansions)
     for key, record in results.records.items():
         for metrics in (record.results, *(point.metrics for point in results.curve(key))):
             metrics.pop("pretrain.representation_uniform", None)
             metrics["pretrain.uniform"] = -2.4
-    drawing = draw(selection, results=results)
+    drawing = draw(resolved, results=results)
     ours = read_points(drawing, of="ours")
     assert ours["y"].isna().equals(ours["y_title"] == "Uniform loss")
 
@@ -226,7 +228,7 @@ def test_a_label_cannot_be_a_formula_in_the_csv_file() -> None:
     def plot_formula(picture: Figure, plot: Plotter) -> None:
         plot.points(picture.subplots(), "=1+1", "5b", TOP1, {-1.0: "byol"})
 
-    selection = select("collapse")
-    figure = replace(selection.figures[0], draw=plot_formula)
-    points = read_points(draw(replace(selection, figures=(figure,))))
+    resolved = select("collapse")
+    figure = replace(resolved.figures[0], draw=plot_formula)
+    points = read_points(draw(replace(resolved, figures=(figure,))))
     assert set(zip(points["series"], points["x"], strict=True)) == {("'=1+1", -1.0)}

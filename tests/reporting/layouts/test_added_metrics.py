@@ -30,7 +30,7 @@ def write_experiment(keys: str, *metrics: str) -> str:
 
 
 def list_columns(keys: str, *metrics: str) -> list[str]:
-    (expansion,) = Study(write_experiment(keys, *metrics)).selection.expansions
+    (expansion,) = Study(write_experiment(keys, *metrics)).resolved.expansions
     return [column.metric for column in build_layout(expansion).number_columns()]
 
 
@@ -47,7 +47,7 @@ def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
         runs.metric_log(older.encoder_key).append(10 * step, {STEPS: 20.0 * step})
 
     study = Study(write_experiment(SWEEP, NORM, STEPS))
-    assert not is_superseded(study.selection.expansions[0].experiment)
+    assert not is_superseded(study.resolved.expansions[0].experiment)
     (table,) = study.report().tables.values()
     assert table.numbers[newer.cell, NORM].ours == (3 + 4 + 5 + 6 + 7) / 5
     assert table.numbers[newer.cell, STEPS].ours == 70

@@ -157,12 +157,12 @@ def test_recipes_of_one_method_are_named_by_what_differs() -> None:
 @pytest.mark.parametrize(("grid", "is_noted"), [("evaluate.epochs=3,5", True), ("schedule.epochs=3,5", False)])
 def test_a_table_says_if_the_untrained_encoder_is_left_out_of_a_probe_sweep(grid: str, is_noted: bool) -> None:
     declare([*SWEEP, "--grid", grid])
-    (layout,) = Study("mine").selection.layouts.values()
+    (layout,) = Study("mine").resolved.layouts.values()
     assert bool(layout.legend) == is_noted
 
 
 def test_a_label_reaches_a_built_in_method() -> None:
-    (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).selection.expansions
+    (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).resolved.expansions
     assert expansion.row_names["simclr"] == "Theirs"
 
 
@@ -174,8 +174,8 @@ def test_progress_lines_name_rows() -> None:
 
 
 def test_a_changed_table_keeps_the_names_of_its_rows() -> None:
-    papers = Study("5b").selection.layouts["5b"].cell_names()
-    (changed,) = Study("5b", evaluate="knn_imagenet").selection.layouts.values()
+    papers = Study("5b").resolved.layouts["5b"].cell_names()
+    (changed,) = Study("5b", evaluate="knn_imagenet").resolved.layouts.values()
     assert changed.cell_names() == papers
 
 

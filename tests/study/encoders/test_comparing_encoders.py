@@ -110,10 +110,10 @@ def test_the_example_puts_the_released_ablations_beside_the_paper(
     monkeypatch.chdir(own_checkout)
     for name in printed:
         shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", f"res50x1_{name}.pkl")
-    selection = Study(CHECKOUT / "examples" / "released_ablations.yaml", profile="imagenet").selection
-    paper = selection.layouts["released-ablations"].paper
+    resolved = Study(CHECKOUT / "examples" / "released_ablations.yaml", profile="imagenet").resolved
+    paper = resolved.layouts["released-ablations"].paper
     assert {cell.removeprefix("res50x1_"): one["linear_imagenet.top1"].mean for cell, one in paper.items()} == printed
-    assert not any(replicate.pretraining for replicate in selection.expansions[0].replicates)
+    assert not any(replicate.pretraining for replicate in resolved.expansions[0].replicates)
 
 
 def test_a_missing_file_is_reported_before_any_download(
@@ -161,7 +161,7 @@ def test_classification_takes_a_foreign_encoder(
     context = RunContext(runs=str(real.smoke_test.runs.path), data=str(data), commit="test")
     for evaluation in evaluations:
         study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})
-        short = shorten_for_smoke_test(study.selection.requested)
+        short = shorten_for_smoke_test(study.resolved.requested)
         plan = smoke_test._reset_and_plan(short, "laptop", real.smoke_test, real.runs)
         assert {run.cost.shape.image_size for run in plan.runs} == {IMAGE_SIZE}
         records = [execute_run(write_spec(real.smoke_test.runs, run.spec), context) for run in plan.runs]
