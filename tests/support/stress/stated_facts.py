@@ -78,6 +78,7 @@ def _read_numbers(details: Path, table: Path, runs: Path) -> Iterator[Number]:
             labels += _find_labels(rows, line["ours"])
         files = [runs / key / "spec.json" for key in line["run_keys"].split()]
         evaluations = [json.loads(file.read_text()) for file in files if file.exists()]
+        evaluations = [spec for spec in evaluations if (runs / spec["subject"]).exists()]  # `clean KEY` deletes one run
         subjects = [runs / spec["subject"] / "spec.json" for spec in evaluations]
         encoders = [json.loads(file.read_text()) for file in subjects]
         yield Number([label.lower() for label in labels], line["status"] == "complete", encoders, evaluations)
