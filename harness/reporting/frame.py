@@ -18,7 +18,9 @@ from harness.specs.kinds import find_metric, get_metric
 from harness.specs.metrics import (
     CLASSIFIER_SCORES,
     GRID_EDGE_FLAG,
+    ONLINE_TOP1,
     PRETRAIN_METRIC_PREFIX,
+    SUPERVISED_SCORES,
     is_test_metric,
     outdated_flag,
     trivial_flag,
@@ -92,10 +94,13 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
     evaluation = results.record(replicate.evaluation_key)
     encoder_flags = encoder.flags if encoder and results.state(encoder.key) != OUTDATED else {}
     evaluation_flags = evaluation.flags if evaluation else {}
+    has_only_evaluation_diverged = seed_state == "diverged" and results.state(replicate.encoder_key) == "done"
 
     for metric in metrics:
-        state = OUTDATED if outdated_flag(metric) in encoder_flags else seed_state
         is_of_pretraining = metric.startswith(PRETRAIN_METRIC_PREFIX)
+        state = "done" if is_of_pretraining and has_only_evaluation_diverged else seed_state
+        if outdated_flag(metric) in encoder_flags:
+            state = OUTDATED
         record = encoder if is_of_pretraining else evaluation
         known = find_metric(metric)
         value = None
@@ -105,7 +110,7 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
                 value = _average_last_reports(results.curve(replicate.encoder_key), metric)
             if value is None:
                 state = NOT_RECORDED
-        elif state == "diverged" and known:
+        elif state == "diverged" and known and not _lacks_classifier(replicate, metric):
             value = known.chance(dataset_facts(replicate.evaluation.data.dataset).classes)
         is_score = state == "done" and known is not None
         is_trivial = encoder_flags.get(trivial_flag(metric)) or evaluation_flags.get(trivial_flag(metric), False)
@@ -123,6 +128,14 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
             "trivial": is_score and is_trivial,
             "grid_edge": is_score and not is_of_pretraining and evaluation_flags.get(GRID_EDGE_FLAG, False),
         }
+
+
+def _lacks_classifier(replicate: CellReplicate, metric: str) -> bool:
+    """Return whether a metric is the accuracy of a classifier that this pretraining does not train."""
+    spec = replicate.pretraining
+    if metric == ONLINE_TOP1:
+        return not (spec and spec.has_online_classifier)
+    return metric in SUPERVISED_SCORES and not (spec and spec.objective.name == "supervised")
 
 
 def _average_last_reports(curve: Sequence[MetricPoint], metric: str) -> float | None:

@@ -79,3 +79,18 @@ def test_only_a_custom_method_can_log_an_undeclared_metric() -> None:
     assert term in list_columns("methods: [vicreg]\n", term)
     with raises_naming(ConfigError, term, "mine.yaml:5"):
         list_columns(SWEEP, term)
+
+
+def test_divergence_changes_only_the_metrics_of_the_run_that_diverged(write: Callable[..., Record]) -> None:
+    declare(["run", write_experiment(SWEEP + "test: all\n")])
+    healthy, diverged = [one for one in expand_named("mine").replicates if one.pretraining]
+    write(healthy.encoder, "done", results={"pretrain.loss": 0.125})
+    write(healthy.evaluation, "diverged")
+    write(diverged.encoder, "diverged")
+
+    study = Study(write_experiment(SWEEP + "test: all\n", "pretrain.loss", "pretrain.top1"))
+    (table,) = study.report().tables.values()
+    loss = table.numbers[healthy.cell, "pretrain.loss"]
+    assert (loss.ours, loss.marks) == (0.125, {})
+    assert table.numbers[healthy.cell, healthy.test_metric].marks == {"diverged": 1}
+    assert table.numbers[diverged.cell, "pretrain.top1"].ours is None, "BYOL has no supervised classifier"
