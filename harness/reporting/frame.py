@@ -63,7 +63,7 @@ def tabulate_results(
         if metrics:
             names += metrics.get(cell, ())
         else:
-            names += list_reported_metrics(seeds, results)
+            names += [*list_reported_metrics(seeds, results), *expansion.experiment.display.metrics]
         names = [name for name in dict.fromkeys(names) if name]
         for replicate in seeds:
             rows += [{"experiment": expansion.name, **row} for row in tabulate_seed(replicate, results, names)]

@@ -8,7 +8,8 @@ from dataclasses import replace
 from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
-from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS
+from harness.specs.kinds import get_metric
+from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS, SUPERVISED_SCORES
 
 
 def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
@@ -21,6 +22,9 @@ def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
     def extend(metrics: Iterable[str]) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*metrics, *added)))
 
+    # an evaluation's columns already have the usual titles of these scores
+    titles = {name: f"Supervised {get_metric(name).title.lower()}" for name in added if name in SUPERVISED_SCORES}
+    layout = replace(layout, metric_titles=titles | layout.metric_titles)
     layout = replace(layout, cell_metrics={cell: extend(own) for cell, own in layout.cell_metrics.items()})
     if not any(group.metrics for group in layout.groups.values()):
         return replace(layout, metrics=extend(layout.metrics))
@@ -32,6 +36,8 @@ def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
 
 def _check_names(expansion: ExpandedTable) -> None:
     experiment = expansion.experiment
+    if not any(one.pretraining for one in expansion.replicates):
+        raise experiment.error("metrics", "no row pretrains; list them in the experiment that trains the encoders")
     known = [metric.name for metric in PRETRAINING_METRICS]
     has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in expansion.replicates)
     for name in experiment.display.metrics:

@@ -15,6 +15,7 @@ from harness.reporting.formats.text_table import find_best_numbers, legend_lines
 from harness.reporting.layouts.experiment_layout import build_layout
 from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder
+from tests.support import GOLDEN_FOLDER
 from tests.support.messages import raises_naming
 from tests.support.sweeps import declare, expand_named, finish
 
@@ -51,6 +52,7 @@ def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
     (table,) = study.report().tables.values()
     assert table.numbers[newer.cell, NORM].ours == (3 + 4 + 5 + 6 + 7) / 5
     assert table.numbers[newer.cell, STEPS].ours == 70
+    assert study.results().set_index(["cell", "metric"]).loc[(newer.cell, STEPS), "value"] == 70
     missing = table.numbers[older.cell, NORM]
     assert (missing.ours, missing.status, missing.marks) == (None, "not recorded", {})
     assert any(missing.status in line for line in legend_lines(table))
@@ -94,3 +96,15 @@ def test_divergence_changes_only_the_metrics_of_the_run_that_diverged(write: Cal
     assert (loss.ours, loss.marks) == (0.125, {})
     assert table.numbers[healthy.cell, healthy.test_metric].marks == {"diverged": 1}
     assert table.numbers[diverged.cell, "pretrain.top1"].ours is None, "BYOL has no supervised classifier"
+
+
+def test_an_experiment_without_pretraining_refuses_the_metrics() -> None:
+    checkpoint = GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"
+    with raises_naming(ConfigError, "mine.yaml:3"):
+        list_columns(f"encoders: [{checkpoint}]\n", NORM)
+
+
+def test_the_accuracy_of_supervised_pretraining_has_a_heading_of_its_own() -> None:
+    (expansion,) = Study(write_experiment("methods: [supervised_r50]\n", "pretrain.top1")).resolved.expansions
+    headings = [column.headings for column in build_layout(expansion).number_columns()]
+    assert len(set(headings)) == len(headings)
