@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from harness.config.expansion.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
@@ -11,7 +11,15 @@ from harness.planning.plan import list_runs, name_runs
 from harness.specs.base import RunSpec
 from harness.tracking.accepted_code import store_acceptance
 from harness.tracking.cleanup import explain_write_error
-from harness.tracking.code_version import DATASET_FACTS, current_commit, find_changed_files, make_acceptance, name_files
+from harness.tracking.code_version import (
+    CODE_FOLDER,
+    DATASET_FACTS,
+    UNKNOWN_FILES,
+    current_commit,
+    find_changed_files,
+    make_acceptance,
+    name_files,
+)
 from harness.tracking.records import FINISHED_STATES, RunsFolder
 from harness.tracking.results import Results
 
@@ -37,12 +45,11 @@ def accept_changed_runs(expansions: Sequence[ExpandedTable], reason: str, runs: 
         if run.changed_files or has_other_digest:
             changed.append((run, make_acceptance(record, specs, reason.strip(), commit)))
             files.update(run.changed_files)
-    if facts := [name for name in files if name.startswith(DATASET_FACTS)]:
-        problem = f"{name_files(facts)} have changed, and changed data cannot be accepted"
-        raise ConfigError(problem, "repeat the runs with `run --redo-changed`")
+    _refuse_changed_data(files)
     if not changed:
         problem = "nothing to accept: the harness's code is unchanged or already accepted for these runs"
-        raise ConfigError(problem, "changed data, methods and transforms cannot be accepted, and need new runs")
+        limits = "changed data, methods and transforms need new runs"
+        raise ConfigError(problem, f"{limits}; if the weights come from another experiment, name that one")
 
     with explain_write_error(runs):
         for run, acceptance in changed:
@@ -50,3 +57,12 @@ def accept_changed_runs(expansions: Sequence[ExpandedTable], reason: str, runs: 
     say(f"accepted the present code for {pluralize(len(changed), 'run')}: {name_runs([run for run, _ in changed])}")
     if files:
         say(f"changed: {', '.join(sorted(files))}")
+
+
+def _refuse_changed_data(files: Collection[str]) -> None:
+    if facts := [name for name in files if name.startswith(DATASET_FACTS)]:
+        problem = f"{name_files(facts)} have changed, and changed data cannot be accepted"
+        raise ConfigError(problem, "repeat the runs with `run --redo-changed`")
+    if UNKNOWN_FILES in files:
+        problem = f"the folder `{CODE_FOLDER}` of the results no longer says what has changed, so it may be the data"
+        raise ConfigError(problem, "restore this folder, or repeat the runs with `run --redo-changed`")

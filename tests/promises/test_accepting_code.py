@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.specs.datasets import original_facts
+from harness.tracking.code_version import CODE_FOLDER
 from harness.tracking.records import ACCEPTED_CODE_FILE
 from tests.support.messages import mentions
 from tests.support.stress.cheap_runs import SHARED_CODE, TRAINING_CODE, CheapRuns
@@ -42,6 +44,7 @@ def test_accepted_results_stay_unchanged_until_the_next_edit(workspace: Workspac
     before = workspace.show("mine").numbers, read_records(workspace), cheap_runs.work
     write_version(TRAINING_CODE, 1)
     assert mentions(workspace.show("mine").warnings, TRAINING_CODE, "accept-code")
+    assert "accept-code mine" in workspace.show("later").warnings
 
     assert TRAINING_CODE in workspace.do(ACCEPT).output
     workspace.do("run mine --redo-changed --yes")
@@ -119,6 +122,8 @@ def test_changed_metadata_of_a_dataset_cannot_be_accepted(
         "harness.tracking.code_version.original_facts", lambda name: replace(original_facts(name), classes=11)
     )
     assert mentions(workspace.do(ACCEPT, code=2).warnings, "digits")
+    shutil.rmtree(workspace.home / CODE_FOLDER)
+    workspace.do(ACCEPT, code=2)
     assert not list(workspace.home.rglob(ACCEPTED_CODE_FILE))
 
 

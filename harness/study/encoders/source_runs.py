@@ -236,4 +236,6 @@ def _suggest_training(key: str, site: Site, option: str = "") -> str:
     address, profile = name_indexed_runs(site.home).get(key, ("", ""))
     if not address:
         return f"repeat the command that trains it{' with' if option else ''}{option}"
-    return f"`harness run {address.partition(':')[0]} --profile {profile}{option}` trains it"
+    target = f"{address.partition(':')[0]} --profile {profile}"
+    alternative = f", and `harness accept-code {target} --reason TEXT` keeps it" if option else ""
+    return f"`harness run {target}{option}` trains it{alternative}"
