@@ -20,7 +20,7 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core import files
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -254,7 +254,7 @@ def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
 
 
 @pytest.fixture(scope="session")
-def two_cells() -> ExpandedTable:
+def two_cells() -> TableSpec:
     """Return two cells of Table 5b and the untrained encoder with one seed: 2 pretraining and 3 evaluation runs."""
     whole = expand_table("5b", "laptop", seeds=1)
     kept = ("byol", "simclr", "untrained")
@@ -267,8 +267,8 @@ def two_cells() -> ExpandedTable:
 def planned(runs: RunsFolder) -> Callable[..., Plan]:
     """Return a function that plans the missing runs of tables, given the current content of the runs folder."""
 
-    def make(*expansions: ExpandedTable) -> Plan:
-        return make_plan(expansions, runs, MachineSpeeds(find_machine("cpu", "here")))
+    def make(*table_specs: TableSpec) -> Plan:
+        return make_plan(table_specs, runs, MachineSpeeds(find_machine("cpu", "here")))
 
     return make
 

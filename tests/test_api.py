@@ -185,7 +185,7 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert known is not None
 
     def finish_runs(plan: Plan, *_: object, **__: object) -> list[str]:
-        replicates = [one for expansion in plan.expansions for one in expansion.replicates]
+        replicates = [one for table_spec in plan.table_specs for one in table_spec.replicates]
         for replicate in replicates:
             tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
             selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}

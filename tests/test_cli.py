@@ -166,8 +166,8 @@ def test_several_cell_options_are_combined() -> None:
 def test_the_json_of_a_plan_has_the_state_and_cost_of_each_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    expansion = expand_table("5b", "laptop", 1, "byol")
-    (replicate,) = expansion.replicates
+    table_spec = expand_table("5b", "laptop", 1, "byol")
+    (replicate,) = table_spec.replicates
     record = Record(
         key=replicate.encoder_key,
         kind="pretrain",

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness.commands.arguments import add_json, add_profile
 from harness.commands.output import print_json, print_lines, print_table, text_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.paths import display_path
 from harness.core.text import escape_controls, print_notice
 from harness.planning.site import Site, read_site
@@ -46,16 +46,16 @@ def explain(address: str, profile: str | None, json: bool, details: bool) -> int
     site = read_site()
     profile = profile or find_profile([address])
     if ":" in address:
-        expansion = resolve_cell(address, profile)
-        results = read_results(site.runs, expansion.runs(), warn=print_notice)
-        facts = explain_cell(expansion, expansion.cells[0], results)
+        table_spec = resolve_cell(address, profile)
+        results = read_results(site.runs, table_spec.runs(), warn=print_notice)
+        facts = explain_cell(table_spec, table_spec.cells[0], results)
         if json:
             return print_json(facts)
         print_lines(format_results(facts))
         if details:
             print_lines(format_details(facts))
         else:
-            _print_cell_summary(expansion, facts)
+            _print_cell_summary(table_spec, facts)
     else:
         facts = _read_run(resolve_run_key(address, profile, site.runs), site)
         if json:
@@ -66,11 +66,11 @@ def explain(address: str, profile: str | None, json: bool, details: bool) -> int
     return 0
 
 
-def _print_cell_summary(expansion: ExpandedTable, facts: dict[str, Any]) -> None:
+def _print_cell_summary(table_spec: TableSpec, facts: dict[str, Any]) -> None:
     """Print the main settings of a cell, and a line for each of its runs."""
     # the summary describes the first seed, which an address such as table5b:byol:1 leaves out
-    replicates = tuple(replace(one, position=place) for place, one in enumerate(expansion.replicates))
-    print_lines(["", *summarize_experiments([replace(expansion, replicates=replicates)], {}), ""])
+    replicates = tuple(replace(one, position=place) for place, one in enumerate(table_spec.replicates))
+    print_lines(["", *summarize_experiments([replace(table_spec, replicates=replicates)], {}), ""])
     table = text_table(["seed", "run", "key", *summarize_run({})], [])
     remarks = []
     for seed in facts["seeds"]:

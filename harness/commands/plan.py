@@ -66,7 +66,7 @@ def _write_as_file(experiment: Experiment) -> dict[str, Any]:
 def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = False) -> None:
     print_lines(study.summarize(estimate))
     print_lines(str(estimate).splitlines())
-    if len(estimate.plan.expansions) > 1:
+    if len(estimate.plan.table_specs) > 1:
         _print_tables(estimate.plan)
     if details:
         _print_speeds(estimate.plan)
@@ -187,15 +187,15 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
 def describe_tables(plan: Plan) -> Iterator[dict[str, Any]]:
     """Yield each table's run counts and costs. The `beyond_*` values exclude runs shared with earlier tables."""
     counted: set[str] = set()
-    for expansion in plan.expansions:
-        runs = [run for run in plan.runs if expansion.table in run.tables]
+    for table_spec in plan.table_specs:
+        runs = [run for run in plan.runs if table_spec.table in run.tables]
         missing = [run for run in runs if run.is_missing]
         additional = [run for run in missing if run.key not in counted]
         counted.update(run.key for run in missing)
         yield {
-            "table": expansion.table,
-            "cells": len(expansion.cells),
-            "seeds": len(expansion.seeds),
+            "table": table_spec.table,
+            "cells": len(table_spec.cells),
+            "seeds": len(table_spec.seeds),
             "runs": len(runs),
             "done": count_finished(runs),
             "to_run": len(missing),

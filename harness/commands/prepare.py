@@ -131,8 +131,8 @@ def _list_datasets(
     if tables := [target for target in targets if target not in datasets]:
         resolved = resolve_targets(tables, {}, Importer(profile, print_line))
         needed = []
-        for expansion in resolved.requested:
-            needed += [spec.data.dataset for spec in expansion.runs().values()]
+        for table_spec in resolved.requested:
+            needed += [spec.data.dataset for spec in table_spec.runs().values()]
         needed += table10_datasets(resolved.tables, profile).values()
         if not needed:
             raise ConfigError(f"no dataset is needed for {', '.join(tables)}")

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import (
     DATASETS_FILE,
     Experiment,
@@ -192,25 +192,25 @@ def refuse_taken_name(experiment: Experiment) -> None:
         raise ConfigError(f"the name '{name}' belongs to the experiment of another command", "choose one with --name")
 
 
-def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
+def save_experiment(experiment: Experiment, table_spec: TableSpec) -> Path | None:
     """Save an experiment that is about to run, with copies of its files, and with the profile, precision and seeds.
 
     Return the backup of the previous definition, or None if no definition was replaced.
     """
     with _hold_name(experiment.name):
         refuse_taken_name(experiment)
-        return _write_experiment(experiment, expansion, _update_setups(experiment, expansion))
+        return _write_experiment(experiment, table_spec, _update_setups(experiment, table_spec))
 
 
-def _update_setups(experiment: Experiment, expansion: ExpandedTable) -> dict[str, Setup]:
+def _update_setups(experiment: Experiment, table_spec: TableSpec) -> dict[str, Setup]:
     """Return the setups that still describe an experiment, followed by the setup of this command."""
     state = read_state(experiment.name)
     saved = _read_if_valid(experiment.name)
     setups = dict(saved.origin.setups if saved else {})
-    count = (experiment.seed_count or experiment.search.seeds) if experiment.search else len(expansion.seeds)
-    if setups and expansion.ignores_profile:  # all profiles give the same runs, so only one setup is kept
-        setups = {expansion.profile: setups.popitem()[1]}
-    earlier = setups.pop(expansion.profile, None)
+    count = (experiment.seed_count or experiment.search.seeds) if experiment.search else len(table_spec.seeds)
+    if setups and table_spec.ignores_profile:  # all profiles give the same runs, so only one setup is kept
+        setups = {table_spec.profile: setups.popitem()[1]}
+    earlier = setups.pop(table_spec.profile, None)
     if state.settings == hash_settings(_write_out(experiment)):
         if earlier and experiment.origin.has_chosen_seeds:  # fewer seeds apply only to one command
             count = max(count, earlier.seed_count)
@@ -220,7 +220,7 @@ def _update_setups(experiment: Experiment, expansion: ExpandedTable) -> dict[str
         is_extended = experiment.origin.was_saved and experiment.origin.command == state.command
         setups = {profile: replace(setup, caption="") for profile, setup in setups.items() if is_extended}
     precision = choose_precision(experiment.precision)
-    return setups | {expansion.profile: Setup(precision, count, experiment.display.caption)}
+    return setups | {table_spec.profile: Setup(precision, count, experiment.display.caption)}
 
 
 def inherit_display(experiment: Experiment, profile: str) -> Experiment:
@@ -255,7 +255,7 @@ def _read_if_valid(name: str) -> Experiment | None:
         return None
 
 
-def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> list[str]:
+def save_display_options(experiment: Experiment, table_spec: TableSpec) -> list[str]:
     """Add the labels, caption and layout from a report's options to the saved experiment; return the changed keys.
 
     Nothing is saved if no experiment with the same cells has been saved under this name. Text from a file is never
@@ -274,12 +274,12 @@ def save_display_options(experiment: Experiment, expansion: ExpandedTable) -> li
         changes = list_changes(updated) or []
         setups = dict(saved.origin.setups)
         for profile, setup in setups.items():
-            is_shown = profile == expansion.profile or expansion.ignores_profile
+            is_shown = profile == table_spec.profile or table_spec.ignores_profile
             if is_shown and "caption" in keys and setup.caption != updated.display.caption:
                 setups[profile] = replace(setup, caption=updated.display.caption)
                 changes.append("caption")
         if changes:
-            _write_experiment(updated, expansion, setups)
+            _write_experiment(updated, table_spec, setups)
     return changes
 
 
@@ -317,7 +317,7 @@ def _hold_name(name: str) -> Iterator[None]:
         yield
 
 
-def _write_experiment(experiment: Experiment, expansion: ExpandedTable, setups: dict[str, Setup]) -> Path | None:
+def _write_experiment(experiment: Experiment, table_spec: TableSpec, setups: dict[str, Setup]) -> Path | None:
     """Write the files of an experiment, and return the backup of the definition that it replaces, if any."""
     folder = experiments_folder() / experiment.name
     origin = experiment.origin
@@ -327,7 +327,7 @@ def _write_experiment(experiment: Experiment, expansion: ExpandedTable, setups: 
     backup = _keep_earlier_definition(folder) if list_changes(experiment) else None
     copies.originals |= _list_own_files(experiment)
     copies.write(folder)
-    _write_datasets(folder, expansion)
+    _write_datasets(folder, table_spec)
 
     state = read_state(experiment.name)
     options = state.display_options if state.command == origin.command else ()
@@ -381,9 +381,9 @@ def _read_originals(folder: Path, copy: str) -> dict[str, Original]:
     return {path: original for path, original in originals.items() if original.copy == copy}
 
 
-def _write_datasets(folder: Path, expansion: ExpandedTable) -> None:
+def _write_datasets(folder: Path, table_spec: TableSpec) -> None:
     """Keep the properties of custom datasets, so that the results can be found after the images are gone."""
-    names = sorted({spec.data.dataset for spec in expansion.runs().values()})
+    names = sorted({spec.data.dataset for spec in table_spec.runs().values()})
     datasets = {name: asdict(dataset_facts(name)) for name in names if dataset_facts(name).is_custom}
     if datasets:
         _write_if_changed(folder / DATASETS_FILE, json.dumps(datasets, indent=1).encode())

@@ -157,10 +157,10 @@ def read_snapshot(run: NeededRun, runs: RunsFolder) -> RunSnapshot:
 def _choose_metrics(plan: Plan) -> dict[str, str]:
     """Return the metric to print for each evaluation run: the validation score if a table may hide the test score."""
     metrics: dict[str, str] = {}
-    for expansion in plan.expansions:
-        for replicate in expansion.replicates:
+    for table_spec in plan.table_specs:
+        for replicate in table_spec.replicates:
             for key in replicate.keys[1:]:
-                if key == replicate.evaluation_key and expansion.shows_all_test_results:
+                if key == replicate.evaluation_key and table_spec.shows_all_test_results:
                     metrics.setdefault(key, replicate.test_metric)
                 else:
                     metrics[key] = replicate.validation_metric

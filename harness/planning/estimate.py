@@ -11,13 +11,13 @@ from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import (
+from harness.config.expansion.scale_notices import list_scale_notices
+from harness.config.expansion.table_spec import (
     CellReplicate,
-    ExpandedTable,
+    TableSpec,
     describe_conversions,
     describe_size_differences,
 )
-from harness.config.expansion.scale_notices import list_scale_notices
 from harness.config.find_files import PAPER_PROFILE
 from harness.config.settings.profile import PRECISION_VARIABLE, Profile
 from harness.core.custom_code import hash_code
@@ -94,7 +94,7 @@ class Estimate:
         notes = []
         if warning := describe_lack_of_memory(self.plan, self.resources, self.plan.speeds.machine.memory_gb):
             notes.append(warning)
-        for one in self.plan.expansions:
+        for one in self.plan.table_specs:
             sentences = (
                 *describe_conversions(one, only_own=True),
                 *list_scale_notices(one),
@@ -126,7 +126,7 @@ class Estimate:
 
 
 def plan_runs(
-    expansions: Sequence[ExpandedTable], profile: str, site: Site, gpu: str | None = None, measured: bool = True
+    table_specs: Sequence[TableSpec], profile: str, site: Site, gpu: str | None = None, measured: bool = True
 ) -> Plan:
     """Plan the runs of the tables, and estimate their costs on the GPU `gpu`, or by default on the profile's machine.
 
@@ -135,13 +135,13 @@ def plan_runs(
     """
     file, document, _ = Profile.read(profile).files[0]
     machine = find_gpu(gpu, site.runs) if gpu else find_machine(file.machine, document.where("machine"))
-    is_too_large = machine.memory_gb is None and any(expansion.unscaled_cells for expansion in expansions)
-    if not gpu and expansions and (is_too_large or all(expansion.ignores_profile for expansion in expansions)):
+    is_too_large = machine.memory_gb is None and any(table_spec.unscaled_cells for table_spec in table_specs)
+    if not gpu and table_specs and (is_too_large or all(table_spec.ignores_profile for table_spec in table_specs)):
         machine = _find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
     cores = site.threads or DEFAULT_CORES_A_GPU
     loader_speed = 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
-    plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, cores, loader_speed))
+    plan = make_plan(table_specs, site.runs, MachineSpeeds(machine, speeds, cores, loader_speed))
     warn_of_unreadable_records(plan.runs, site)
     return plan
 
@@ -211,7 +211,7 @@ def _describe_runs(plan: Plan) -> str:
     pretrainings = sum(run.spec.is_pretraining for run in plan.missing)
     evaluations = len(plan.missing) - pretrainings
     line = f"to do: {pluralize(pretrainings, 'pretraining run')} and {pluralize(evaluations, 'evaluation run')}"
-    if not all(expansion.ignores_profile for expansion in plan.expansions):
+    if not all(table_spec.ignores_profile for table_spec in plan.table_specs):
         line += f" with the {plan.profile} profile"
     if finished := count_finished(plan.runs):
         line += f" ({pluralize(finished, 'run')} already finished)"
@@ -286,32 +286,32 @@ def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
         say(f"this CPU supports bfloat16: --set {setting}=bfloat16 may be about twice as fast (it starts a new run)")
 
 
-def advise_on_toy_data(expansions: Sequence[ExpandedTable]) -> Iterator[str]:
+def advise_on_toy_data(table_specs: Sequence[TableSpec]) -> Iterator[str]:
     """Yield a warning if custom rows are evaluated on toy data, which explains how to use real data."""
-    custom_cells = chain.from_iterable(expansion.custom_cells.values() for expansion in expansions)
+    custom_cells = chain.from_iterable(table_spec.custom_cells.values() for table_spec in table_specs)
     subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
-    replicates = chain.from_iterable(table.replicates for table in expansions if table.custom_cells)
+    replicates = chain.from_iterable(table.replicates for table in table_specs if table.custom_cells)
     if any(one.evaluation.data.is_toy for one in replicates):
         yield (
-            f"the {expansions[0].profile} profile uses toy data, so its results cannot be used to judge {subject}. "
+            f"the {table_specs[0].profile} profile uses toy data, so its results cannot be used to judge {subject}. "
             f"To use the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
         )
 
 
 def warn_of_other_results(
-    expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site, redefined: Container[str] = ()
+    table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], site: Site, redefined: Container[str] = ()
 ) -> set[str]:
     """Warn if missing results exist with different settings or code, and return the ids of the affected tables.
 
     Different settings are expected in the `redefined` tables, so these get a warning only about edited files.
     """
     tables = set()
-    for expansion in expansions:
-        found = _find_earlier_results(expansion, runs, site)
+    for table_spec in table_specs:
+        found = _find_earlier_results(table_spec, runs, site)
         if not found:
             continue
-        tables.add(expansion.table)
-        if _warn_of_edited_files(expansion.name, found, site.runs) or expansion.table in redefined:
+        tables.add(table_spec.table)
+        if _warn_of_edited_files(table_spec.name, found, site.runs) or table_spec.table in redefined:
             continue
         replicate, record = found[0]
         differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other input runs"
@@ -321,7 +321,7 @@ def warn_of_other_results(
             remedy += f" and {PRECISION_VARIABLE}"
         if record.commit[:7] != current_commit()[:7]:  # an update may have changed a built-in recipe
             remedy += f", or check out commit {record.commit[:7]}"
-        print_notice(f"{expansion.name}: {problem}; {remedy}")
+        print_notice(f"{table_spec.name}: {problem}; {remedy}")
     return tables
 
 
@@ -341,13 +341,13 @@ def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellReplicate, 
 
 
 def _find_earlier_results(
-    expansion: ExpandedTable, runs: Sequence[NeededRun], site: Site
+    table_spec: TableSpec, runs: Sequence[NeededRun], site: Site
 ) -> list[tuple[CellReplicate, Record]]:
     """Return each seed of a cell whose result is missing but exists under another run key, with the latest record."""
     missing = {run.key for run in runs if run.is_missing}
-    index = read_index(site.home, expansion.profile, expansion.name)
+    index = read_index(site.home, table_spec.profile, table_spec.name)
     found = []
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         if replicate.evaluation_key not in missing:
             continue
         earlier_keys = set(index.get(f"{replicate.cell}:{replicate.seed}", ())) - set(replicate.keys)

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.core.files import shared_path_exists
 from harness.core.text import pluralize
 from harness.planning.cost import (
@@ -145,11 +145,11 @@ class Plan:
 
     runs: tuple[PlannedRun, ...]
     speeds: MachineSpeeds
-    expansions: Sequence[ExpandedTable] = ()
+    table_specs: Sequence[TableSpec] = ()
 
     @property
     def profile(self) -> str:
-        return self.expansions[0].profile if self.expansions else ""  # tables without runs have no profile
+        return self.table_specs[0].profile if self.table_specs else ""  # tables without runs have no profile
 
     @property
     def missing(self) -> tuple[PlannedRun, ...]:
@@ -159,20 +159,20 @@ class Plan:
     @property
     def runs_saved_by_sharing(self) -> int:
         """Return how many runs are avoided because several table cells need the same run."""
-        uses = _find_uses(self.expansions)
+        uses = _find_uses(self.table_specs)
         return sum(len(uses[run.key]) - 1 for run in self.runs)
 
     @cached_property
     def specs(self) -> dict[str, Spec]:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
-        return _collect_specs(self.expansions, self.runs)
+        return _collect_specs(self.table_specs, self.runs)
 
     def list_full_size_runs(self) -> list[PlannedRun]:
         """Return the missing runs that no profile scales down: `values: recipe`, complete recipes and imports."""
         keys = set[str]()
-        for expansion in self.expansions:
-            for replicate in expansion.replicates:
-                is_unscaled = expansion.ignores_profile or replicate.cell in expansion.unscaled_cells
+        for table_spec in self.table_specs:
+            for replicate in table_spec.replicates:
+                is_unscaled = table_spec.ignores_profile or replicate.cell in table_spec.unscaled_cells
                 if is_unscaled or replicate.encoder.is_imported:
                     keys.update(replicate.keys)
         return [run for run in self.missing if run.key in keys]
@@ -228,20 +228,20 @@ class Plan:
         return bool(pretrainings) and pretrainings <= waiting
 
 
-def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:
+def make_plan(table_specs: Sequence[TableSpec], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:
     """Return the runs of several tables with their states and costs."""
-    needed = list_runs(expansions, runs)
-    specs = _collect_specs(expansions, needed)
+    needed = list_runs(table_specs, runs)
+    specs = _collect_specs(table_specs, needed)
     planned = [PlannedRun(**vars(run), cost=run.estimate_cost(specs, speeds)) for run in needed]
-    return Plan(_probe_long_pretrainings_at_once(planned), speeds, expansions)
+    return Plan(_probe_long_pretrainings_at_once(planned), speeds, table_specs)
 
 
-def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[NeededRun]:
+def list_runs(table_specs: Sequence[TableSpec], runs: RunsFolder) -> list[NeededRun]:
     """List the runs seed by seed, so that a complete table exists early; within a seed, pretraining comes first."""
     specs: dict[str, RunSpec] = {}
-    for expansion in expansions:
-        specs |= expansion.runs()
-    uses = _find_uses(expansions)
+    for table_spec in table_specs:
+        specs |= table_spec.runs()
+    uses = _find_uses(table_specs)
     reader = _StatusReader(runs, attempt_seems_over)
     needed = []
     for key, spec in specs.items():
@@ -252,7 +252,7 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
         would_resume = status in ("interrupted", "failed") and has_saved_work(runs.attempt_folder(key))
         if record is not None and (status in FINISHED_STATES or would_resume):
             changed_files = find_changed_files(add_acceptances(record, runs), specs, runs)
-        expansion, first = uses[key][0]
+        table_spec, first = uses[key][0]
         run = NeededRun(
             key=key,
             spec=spec,
@@ -260,10 +260,10 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
             cells=tuple(dict.fromkeys(f"{table.name}:{one.cell}" for table, one in uses[key])),
             seed=first.seed,
             changed_files=changed_files,
-            row_name=expansion.run_names.get(first.cell, ""),
-            paper_name=expansion.paper_names.get(first.cell, ""),
+            row_name=table_spec.run_names.get(first.cell, ""),
+            paper_name=table_spec.paper_names.get(first.cell, ""),
             seed_position=min(one.position for _, one in uses[key]),
-            swept=tuple(expansion.declared[first.cell].combination.items()),
+            swept=tuple(table_spec.declared[first.cell].combination.items()),
             rivals=rivals,
             only_rescores=status == OUTDATED and record is not None,
             snapshot_epochs=_merge_snapshot_epochs(spec, [table for table, _ in uses[key]]),
@@ -273,17 +273,17 @@ def list_runs(expansions: Sequence[ExpandedTable], runs: RunsFolder) -> list[Nee
     return sorted(needed, key=lambda run: (run.seed_position, not run.spec.is_pretraining))
 
 
-def _find_uses(expansions: Sequence[ExpandedTable]) -> dict[str, list[tuple[ExpandedTable, CellReplicate]]]:
+def _find_uses(table_specs: Sequence[TableSpec]) -> dict[str, list[tuple[TableSpec, CellReplicate]]]:
     """Map each run key to the (table, replicate) pairs that need the run."""
     uses = defaultdict(list)
-    for expansion in expansions:
-        for replicate in expansion.replicates:
+    for table_spec in table_specs:
+        for replicate in table_spec.replicates:
             for key in replicate.keys:
-                uses[key].append((expansion, replicate))
+                uses[key].append((table_spec, replicate))
     return uses
 
 
-def _merge_snapshot_epochs(spec: RunSpec, tables: Sequence[ExpandedTable]) -> tuple[int, ...] | None:
+def _merge_snapshot_epochs(spec: RunSpec, tables: Sequence[TableSpec]) -> tuple[int, ...] | None:
     """Return the epochs that any of a run's tables requests; None if no table has `snapshot_every`."""
     requesting = [table for table in tables if table.experiment.snapshot_every is not None]
     if not (requesting and isinstance(spec, PretrainSpec)):
@@ -291,16 +291,16 @@ def _merge_snapshot_epochs(spec: RunSpec, tables: Sequence[ExpandedTable]) -> tu
     return tuple(sorted({epoch for table in requesting for epoch in table.list_snapshot_epochs(spec)}))
 
 
-def _name_rivals(expansion: ExpandedTable, replicate: CellReplicate) -> str:
+def _name_rivals(table_spec: TableSpec, replicate: CellReplicate) -> str:
     """Return the name of a cell's early stopping group: the trials of one method in one search."""
-    cell = expansion.declared[replicate.cell]
-    return f"{expansion.name}:{cell.row}:{replicate.seed}" if expansion.stops_early and cell.trial else ""
+    cell = table_spec.declared[replicate.cell]
+    return f"{table_spec.name}:{cell.row}:{replicate.seed}" if table_spec.stops_early and cell.trial else ""
 
 
-def _collect_specs(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun]) -> dict[str, Spec]:
+def _collect_specs(table_specs: Sequence[TableSpec], runs: Sequence[NeededRun]) -> dict[str, Spec]:
     specs: dict[str, Spec] = {}
-    for expansion in expansions:
-        specs.update(expansion.encoders())
+    for table_spec in table_specs:
+        specs.update(table_spec.encoders())
     return specs | {run.key: run.spec for run in runs}
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable, label_row
+from harness.config.expansion.table_spec import CellReplicate, TableSpec, label_row
 from harness.config.experiment.labels import spell_value, title_dataset
 from harness.config.settings.layers import BATCH_SIZE, BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
@@ -29,51 +29,51 @@ _DATASET = "data.dataset"
 class _Cell:
     """The first seed of a cell, with the settings that its runs use, and the settings that the profile chose."""
 
-    expansion: ExpandedTable
+    table_spec: TableSpec
     replicate: CellReplicate
     values: Mapping[str, Any]
     scaled: set[str]
 
     @property
     def method(self) -> str:
-        return label_row(self.expansion, self.replicate.cell)
+        return label_row(self.table_spec, self.replicate.cell)
 
 
-def summarize_experiments(expansions: Sequence[ExpandedTable], states: Mapping[str, str]) -> list[str]:
+def summarize_experiments(table_specs: Sequence[TableSpec], states: Mapping[str, str]) -> list[str]:
     """Return the lines that begin a run and a dry run. `states` says by name whether an experiment is new."""
-    if not expansions:
+    if not table_specs:
         return []
-    cells = [_read_cell(table, one) for table in expansions for one in table.replicates if one.position == 0]
+    cells = [_read_cell(table, one) for table in table_specs for one in table.replicates if one.position == 0]
     words: dict[str, str] = {}
-    for expansion in expansions:
-        words |= expansion.experiment.origin.words
+    for table_spec in table_specs:
+        words |= table_spec.experiment.origin.words
     lines = [*_describe_training(cells, words), *_describe_sweep(cells, words), *_describe_evaluation(cells, words)]
 
-    custom = [f"{one.name} ({states[one.name]})" for one in expansions if one.name in states]
-    built_in = [one.name for one in expansions if one.name not in states]
-    seeds = max(map(_count_seeds, expansions))
+    custom = [f"{one.name} ({states[one.name]})" for one in table_specs if one.name in states]
+    built_in = [one.name for one in table_specs if one.name not in states]
+    seeds = max(map(_count_seeds, table_specs))
     heading = f"experiment: {', '.join(filter(None, (*custom, _list_names(built_in))))}, {pluralize(seeds, 'seed')}"
     if any(PROFILE_MARK in line for line in lines):
-        heading += f"; {PROFILE_MARK} marks what the {expansions[0].profile} profile chose"
+        heading += f"; {PROFILE_MARK} marks what the {table_specs[0].profile} profile chose"
     return [heading, *lines]
 
 
-def _count_seeds(expansion: ExpandedTable) -> int:
+def _count_seeds(table_spec: TableSpec) -> int:
     """Return the most seeds that a cell has. An evaluated run may have other seeds than the trained rows."""
-    return max(Counter(replicate.cell for replicate in expansion.replicates).values(), default=0)
+    return max(Counter(replicate.cell for replicate in table_spec.replicates).values(), default=0)
 
 
-def _read_cell(expansion: ExpandedTable, replicate: CellReplicate) -> _Cell:
-    declared = expansion.declared[replicate.cell]
+def _read_cell(table_spec: TableSpec, replicate: CellReplicate) -> _Cell:
+    declared = table_spec.declared[replicate.cell]
     # prefer the user's values, because specs omit τ = 0 and the names of augmentation presets
-    values = expansion.cell_settings[replicate.cell] | {name: one.value for name, one in declared.overrides.items()}
+    values = table_spec.cell_settings[replicate.cell] | {name: one.value for name, one in declared.overrides.items()}
     values = {name: value for name, value in values.items() if name not in declared.unapplied}
     values[EVALUATION_PREFIX + _DATASET] = replicate.evaluation.data.dataset
     if spec := replicate.pretraining:
         values[_DATASET] = spec.data.dataset
         values[_PEAK_LR] = peak_learning_rate(spec.optimizer.base_lr, spec.schedule.batch_size, spec.optimizer.name)
-    scaled = replicate.replaced if expansion.experiment.is_packaged else replicate.converted
-    return _Cell(expansion, replicate, values, {one.setting for one in scaled})
+    scaled = replicate.replaced if table_spec.experiment.is_packaged else replicate.converted
+    return _Cell(table_spec, replicate, values, {one.setting for one in scaled})
 
 
 def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterator[str]:
@@ -84,7 +84,7 @@ def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iter
     methods: dict[str, list[_Cell]] = {}
     for cell in trained:
         methods.setdefault(cell.method, []).append(cell)
-    if len(methods) > _MOST_NAMES and any(cell.expansion.experiment.cells for cell in trained):
+    if len(methods) > _MOST_NAMES and any(cell.table_spec.experiment.cells for cell in trained):
         methods = {f"{len({cell.replicate.encoder_key for cell in trained})} variants": trained}
     yield f"train: {join_words(methods)} on {_list_datasets(trained, _DATASET)}"
 
@@ -108,7 +108,7 @@ def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iter
 def _describe_sweep(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterator[str]:
     parts = []
     for setting in _list_swept(cells):
-        combinations = [cell.expansion.declared[cell.replicate.cell].combination for cell in cells]
+        combinations = [cell.table_spec.declared[cell.replicate.cell].combination for cell in cells]
         if values := [combination[setting] for combination in combinations if setting in combination]:
             parts.append(f"{words.get(setting, shorten_name(setting))}={_list_values(values)}")
     if parts:
@@ -119,7 +119,7 @@ def _describe_evaluation(cells: Sequence[_Cell], words: Mapping[str, str]) -> It
     evaluated = [cell for cell in cells if cell.replicate.evaluation_config]
     if not evaluated:
         return
-    imported = [cell.method for cell in evaluated if cell.expansion.declared[cell.replicate.cell].imported]
+    imported = [cell.method for cell in evaluated if cell.table_spec.declared[cell.replicate.cell].imported]
     if imported:
         yield f"encoders: {_list_names(imported)}"
     configs = [cell.replicate.evaluation_config for cell in evaluated]
@@ -132,11 +132,11 @@ def _describe_evaluation(cells: Sequence[_Cell], words: Mapping[str, str]) -> It
 
 
 def _list_fixed(cells: Iterable[_Cell]) -> list[str]:
-    return list(dict.fromkeys(name for cell in cells for name in cell.expansion.experiment.set))
+    return list(dict.fromkeys(name for cell in cells for name in cell.table_spec.experiment.set))
 
 
 def _list_swept(cells: Iterable[_Cell]) -> list[str]:
-    return list(dict.fromkeys(name for cell in cells for name in cell.expansion.experiment.varied))
+    return list(dict.fromkeys(name for cell in cells for name in cell.table_spec.experiment.varied))
 
 
 def _assign(cells: Sequence[_Cell], settings: Iterable[str], words: Mapping[str, str]) -> dict[str, str]:

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import DeclaredCell, is_before_training
 from harness.config.experiment.definition import find_recipe
 from harness.reporting.frame import DIFFERENCE_COLUMNS
@@ -19,19 +19,19 @@ if TYPE_CHECKING:
     import pandas as pd
 
 
-def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
+def match_baseline_rows(table_spec: TableSpec) -> dict[str, str]:
     """Map each row of an experiment to its baseline row.
 
     The baseline is a cell, a row, or a word in several row ids. Rows are then matched on the rest of the id: `simclr`
     compares `linear_byol_dtd` with `linear_simclr_dtd`, or with the reproduction `linear_simclr_repro_dtd`.
     """
-    name = expansion.experiment.display.baseline
+    name = table_spec.experiment.display.baseline
     if not name:
         return {}
-    rows = [cell.row for cell in expansion.declared.values() if not is_before_training(cell.name)]
-    if name in expansion.declared:
-        return dict.fromkeys(rows, expansion.declared[name].row)
-    for whole in (name, find_recipe(name, expansion.experiment.recipe)):
+    rows = [cell.row for cell in table_spec.declared.values() if not is_before_training(cell.name)]
+    if name in table_spec.declared:
+        return dict.fromkeys(rows, table_spec.declared[name].row)
+    for whole in (name, find_recipe(name, table_spec.experiment.recipe)):
         if whole and whole in rows:
             return {row: whole for row in rows if row != whole}
 
@@ -46,16 +46,16 @@ def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
     return partners
 
 
-def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, CellNumber]) -> list[Difference]:
+def compare_with_baseline(table_spec: TableSpec, numbers: Mapping[Place, CellNumber]) -> list[Difference]:
     """Return the differences in test scores or, if no test scores are shown, in validation scores.
 
     In a grid, a cell is compared with the baseline cell that has the same settings, or with the only one shown.
     Trials whose test results are never shown are not compared.
     """
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if experiment.display.test == "none":
         return []
-    cells = expansion.declared
+    cells = table_spec.declared
     measured = [number for number in numbers.values() if number.cell in cells and number.seeds_required]
     scores = [number for number in measured if not number.metric.startswith(PRETRAIN_METRIC_PREFIX)]
     by_place = defaultdict[tuple[str | None, str, str], list[CellNumber]](list)
@@ -64,8 +64,8 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
         if experiment.display.baseline not in cells or cell.main_cell == experiment.display.baseline:
             by_place[cell.row, _name_further_evaluation(cell), number.metric].append(number)
 
-    partners = match_baseline_rows(expansion)
-    imported = {one.cell for one in expansion.replicates if one.encoder.is_imported}
+    partners = match_baseline_rows(table_spec)
+    imported = {one.cell for one in table_spec.replicates if one.encoder.is_imported}
     differences = []
     for number in scores:
         cell = cells[number.cell]
@@ -89,15 +89,15 @@ def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:
     return all(cell.combination.get(setting) == value for setting, value in baseline.combination.items())
 
 
-def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:
+def tabulate_differences(table_specs: Iterable[TableSpec], frame: pd.DataFrame) -> pd.DataFrame:
     """Add columns for each seed's difference from the baseline, and for the mean difference and its interval."""
     differences = {}
-    for expansion in expansions:
-        if expansion.experiment.display.baseline:
-            numbers = summarize_seeds(frame[frame["experiment"] == expansion.name])
+    for table_spec in table_specs:
+        if table_spec.experiment.display.baseline:
+            numbers = summarize_seeds(frame[frame["experiment"] == table_spec.name])
             scores = {place: number for place, number in numbers.items() if find_metric(number.metric)}
-            for difference in compare_with_baseline(expansion, scores):
-                differences[expansion.name, difference.number.cell, difference.number.metric] = difference
+            for difference in compare_with_baseline(table_spec, scores):
+                differences[table_spec.name, difference.number.cell, difference.number.metric] = difference
 
     columns: dict[str, Any] = {name: [] for name in DIFFERENCE_COLUMNS}
     for experiment, cell, metric, seed in frame[["experiment", "cell", "metric", "seed"]].itertuples(index=False):

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
     NO_METRIC,
@@ -45,14 +45,14 @@ RECORD_FACTS = (
 TIMESTAMP_SUFFIX = "_unix_s"
 
 
-def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
+def explain_cell(table_spec: TableSpec, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, without test results that its table hides."""
-    whole = expansion
+    whole = table_spec
     # finding the best cell requires all candidates, including other snapshots of an imported encoder
-    if expansion.experiment.varied or expansion.declared[cell].imported:
-        whole = limit_seeds(expand_experiment(expansion.experiment, expansion.profile), results)
+    if table_spec.experiment.varied or table_spec.declared[cell].imported:
+        whole = limit_seeds(expand_experiment(table_spec.experiment, table_spec.profile), results)
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
-    replicates = expansion.with_cells([cell]).replicates
+    replicates = table_spec.with_cells([cell]).replicates
     seeds = []
     for replicate in replicates:
         runs = {"encoder": _describe_run(replicate.encoder_key, results, is_hidden)}
@@ -65,7 +65,7 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     specs = {"encoder": asdict(first.encoder)}
     if first.evaluation_key != first.encoder_key:
         specs["evaluation"] = asdict(first.evaluation)
-    return {"cell": f"{expansion.name}:{cell}", "profile": expansion.profile, **specs, "seeds": seeds}
+    return {"cell": f"{table_spec.name}:{cell}", "profile": table_spec.profile, **specs, "seeds": seeds}
 
 
 def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.config.experiment.labels import spell_value
 from harness.config.find_files import is_file_name, short_name
 from harness.config.settings.names import shorten_name
@@ -44,7 +44,7 @@ MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its nam
 
 
 def tabulate_results(
-    expansion: ExpandedTable, results: Results, metrics: Mapping[str, Iterable[str]] | None = None
+    table_spec: TableSpec, results: Results, metrics: Mapping[str, Iterable[str]] | None = None
 ) -> pd.DataFrame:
     """Return a row for each cell, seed and metric, without the test results that the experiment does not show.
 
@@ -54,7 +54,7 @@ def tabulate_results(
     import pandas as pd  # noqa: PLC0415  # slow to import
 
     seeds_by_cell = defaultdict[str, list[CellReplicate]](list)
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         seeds_by_cell[replicate.cell].append(replicate)
 
     rows = []
@@ -63,12 +63,12 @@ def tabulate_results(
         if metrics:
             names += metrics.get(cell, ())
         else:
-            names += [*list_reported_metrics(seeds, results), *expansion.experiment.display.metrics]
+            names += [*list_reported_metrics(seeds, results), *table_spec.experiment.display.metrics]
         names = [name for name in dict.fromkeys(names) if name]
         for replicate in seeds:
-            rows += [{"experiment": expansion.name, **row} for row in tabulate_seed(replicate, results, names)]
+            rows += [{"experiment": table_spec.name, **row} for row in tabulate_seed(replicate, results, names)]
     frame = pd.DataFrame(rows, columns=COLUMNS).astype({"value": float})
-    if hidden := list_hidden_cells(expansion, frame):
+    if hidden := list_hidden_cells(table_spec, frame):
         is_hidden = frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric)
         frame = frame[~is_hidden].reset_index(drop=True)
     return frame
@@ -155,12 +155,12 @@ def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:
     return counts
 
 
-def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
+def tabulate_curves(table_spec: TableSpec, results: Results) -> pd.DataFrame:
     """Return one row per value logged during pretraining, skipping outdated runs."""
     import pandas as pd  # noqa: PLC0415  # slow to import
 
     rows = []
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         spec = replicate.pretraining
         if spec is None or results.state(replicate.encoder_key) in ("pending", OUTDATED):
             continue
@@ -168,20 +168,20 @@ def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
         for point in results.curve(replicate.encoder_key):
             epoch = point.step * spec.schedule.batch_size / images
             for metric, value in point.metrics.items():
-                rows.append((expansion.name, replicate.cell, replicate.seed, metric, point.step, epoch, value))
+                rows.append((table_spec.name, replicate.cell, replicate.seed, metric, point.step, epoch, value))
     return pd.DataFrame(rows, columns=CURVE_COLUMNS).astype({"epoch": float, "value": float})
 
 
-def tabulate_with_settings(expansions: Sequence[ExpandedTable], results: Results) -> pd.DataFrame:
+def tabulate_with_settings(table_specs: Sequence[TableSpec], results: Results) -> pd.DataFrame:
     """Concatenate the experiments' results, with the swept settings in front and all settings at the end."""
     import pandas as pd  # noqa: PLC0415  # slow to import
 
-    swept = _name_swept_columns(expansions)
+    swept = _name_swept_columns(table_specs)
     frames = []
-    for expansion in expansions:
-        settings = {cell: _list_settings(expansion, cell, swept) for cell in expansion.cell_settings}
-        frame = tabulate_results(expansion, results)
-        if expansion.has_chosen_data:
+    for table_spec in table_specs:
+        settings = {cell: _list_settings(table_spec, cell, swept) for cell in table_spec.cell_settings}
+        frame = tabulate_results(table_spec, results)
+        if table_spec.has_chosen_data:
             frame["metric"] = frame["metric"].map(drop_imagenet)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     frame = pd.concat(frames, ignore_index=True)
@@ -194,17 +194,17 @@ def drop_imagenet(metric: str) -> str:
     return metric.replace("_imagenet.", ".", 1)
 
 
-def _name_swept_columns(expansions: Sequence[ExpandedTable]) -> dict[str, str]:
+def _name_swept_columns(table_specs: Sequence[TableSpec]) -> dict[str, str]:
     """Return the column of each swept setting: its short name or, if that would be ambiguous, its full name."""
-    short = {setting: shorten_name(setting) for one in expansions for setting in one.experiment.varied}
+    short = {setting: shorten_name(setting) for one in table_specs for setting in one.experiment.varied}
     uses = Counter([*short.values(), *COLUMNS, *DIFFERENCE_COLUMNS])
     return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
 
 
-def _list_settings(expansion: ExpandedTable, cell: str, swept: Mapping[str, str]) -> dict[str, Any]:
+def _list_settings(table_spec: TableSpec, cell: str, swept: Mapping[str, str]) -> dict[str, Any]:
     """Return a cell's settings by their columns. Lists become tuples, which pandas can group."""
-    used = expansion.cell_settings[cell]
-    declared = expansion.declared[cell]
+    used = table_spec.cell_settings[cell]
+    declared = table_spec.declared[cell]
     settings = {name: value for name, value in used.items() if name not in ("seed", "run")}  # they differ by seed
     for setting, column in swept.items():
         # prefer the swept value, because specs omit the names of views files, defaults and τ = 0
@@ -216,39 +216,39 @@ def _list_settings(expansion: ExpandedTable, cell: str, swept: Mapping[str, str]
     return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
 
 
-def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
+def score_cells(table_spec: TableSpec, frame: pd.DataFrame) -> dict[str, float]:
     """Return the `Metric.merit` of each cell's mean validation score, once every seed has one; higher is better.
 
     A trial that was stopped early scores minus infinity. So does a cell with a diverged seed, if its
     metric has no chance level.
     """
-    metrics = {replicate.cell: replicate.validation_metric for replicate in expansion.replicates}
+    metrics = {replicate.cell: replicate.validation_metric for replicate in table_spec.replicates}
     is_score = frame["metric"] == frame["cell"].map(metrics)
     merits = {}
     for cell, values in frame[is_score].groupby("cell")["value"]:
         if all(map(math.isfinite, values)):
             merits[str(cell)] = get_metric(metrics[str(cell)]).merit(mean(values))
     has_lost = is_score & (frame["state"] == "diverged") & frame["value"].isna()
-    if expansion.stops_early:
+    if table_spec.stops_early:
         has_lost |= frame["state"] == "stopped"
     return merits | dict.fromkeys(frame["cell"][has_lost], -math.inf)
 
 
-def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:
+def list_hidden_cells(table_spec: TableSpec, frame: pd.DataFrame) -> set[str]:
     """Return the cells whose test results are hidden, to prevent model selection on the test split.
 
     Each row shows only the combination with the best validation score, once all combinations have finished. The same
     rule applies to the snapshots of a run.
     """
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if experiment.display.test == "none":
-        return set(expansion.cells)
-    if expansion.shows_all_test_results:
+        return set(table_spec.cells)
+    if table_spec.shows_all_test_results:
         return set()
-    scores = score_cells(expansion, frame)
+    scores = score_cells(table_spec, frame)
     hidden = set()
-    for cells in expansion.group_rivals():
+    for cells in table_spec.group_rivals():
         hidden.update(cells)
         if scores.keys() >= set(cells):
             hidden.remove(max(cells, key=scores.__getitem__))
-    return {name for name, cell in expansion.declared.items() if cell.main_cell in hidden}
+    return {name for name, cell in table_spec.declared.items() if cell.main_cell in hidden}

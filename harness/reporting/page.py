@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import is_before_training
 from harness.core.files import write_atomically
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
@@ -63,7 +63,7 @@ class Page:
 
     profile: str
     tables: tuple[Table, ...]
-    expansions: tuple[ExpandedTable, ...]
+    table_specs: tuple[TableSpec, ...]
     results: Results
     figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
@@ -100,15 +100,15 @@ def render_page(page: Page) -> str:
     style = _read_template("page.css")
     script = _read_template("page.js") + _read_template("plot.js")
     policy = f"default-src 'none'; img-src data:; style-src {_hash_source(style)}; script-src {_hash_source(script)}"
-    script_data = collect_provenance(page.tables, page.expansions, page.results, page.run_progress)
-    script_data["curves"] = collect_curves(page.tables, page.expansions, page.results)
+    script_data = collect_provenance(page.tables, page.table_specs, page.results, page.run_progress)
+    script_data["curves"] = collect_curves(page.tables, page.table_specs, page.results)
 
     outline = _outline_page(page.tables)
     numbers: list[CellNumber] = []
     for table in page.tables:
         numbers += table.numbers.values()
 
-    learning = summarize_custom_pretrainings(page.tables, page.expansions, page.results)
+    learning = summarize_custom_pretrainings(page.tables, page.table_specs, page.results)
     pictures: dict[str, tuple[int, Path]] = {}  # of the first seed of each cell
     reported: set[str] = set()
     for name, seed, summary in learning:
@@ -127,8 +127,8 @@ def render_page(page: Page) -> str:
         script=script,
         policy=policy,
         behind=script_data,
-        overall=_count_runs(page.expansions, script_data["runs"]),
-        progress={expansion.table: _count_runs([expansion], script_data["runs"]) for expansion in page.expansions},
+        overall=_count_runs(page.table_specs, script_data["runs"]),
+        progress={table_spec.table: _count_runs([table_spec], script_data["runs"]) for table_spec in page.table_specs},
         learning=learning,
         learning_headings=[heading for heading, _ in SHOWN_METRICS.values() if heading in reported],
         pictures=pictures,
@@ -185,10 +185,10 @@ def _embed_image(image: Path) -> str:
     return f"data:{IMAGE_TYPES[image.suffix]};base64,{base64.b64encode(image.read_bytes()).decode()}"
 
 
-def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) -> RunCounts:
+def _count_runs(table_specs: Sequence[TableSpec], runs: Mapping[str, Any]) -> RunCounts:
     keys: set[str] = set()
-    for expansion in expansions:
-        keys.update(expansion.runs())
+    for table_spec in table_specs:
+        keys.update(table_spec.runs())
     states = Counter(runs[key]["state"] for key in keys)
     return RunCounts(
         required=len(keys),
@@ -201,8 +201,8 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
 def _list_running_runs(page: Page) -> list[tuple[str, float]]:
     """Return the progress of each active run, with the first cell that needs it and its diagnosis."""
     running: dict[str, tuple[str, float]] = {}
-    for expansion in page.expansions:
-        for replicate in expansion.replicates:
+    for table_spec in page.table_specs:
+        for replicate in table_spec.replicates:
             for key, spec in replicate.specs.items():
                 if key in running or key not in page.run_progress:
                     continue
@@ -256,7 +256,7 @@ class PageOutline:
     """The tables of the page, by section.
 
     Attributes:
-        shown: the expanded tables, with the most complete table first.
+        shown: the table specs, with the most complete table first.
         begun: the tables in which at least half of the numbers are missing.
         empty: the tables of runs that have no result.
         without_runs: the tables of settings and of the sizes of datasets.

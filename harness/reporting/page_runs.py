@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.reporting.figures.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
 from harness.reporting.formats.text_table import format_signs
 from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
@@ -45,7 +45,7 @@ MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a lar
 
 
 def collect_provenance(
-    tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results, run_progress: Mapping[str, float]
+    tables: Sequence[Table], table_specs: Sequence[TableSpec], results: Results, run_progress: Mapping[str, float]
 ) -> dict[str, Any]:
     """Return the runs, specs and values that the page shows when the user selects a number.
 
@@ -53,8 +53,8 @@ def collect_provenance(
     """
     specs: dict[str, Spec] = {}
     cells: dict[str, list[dict[str, Any]]] = {}
-    for expansion in expansions:
-        for replicate in expansion.replicates:
+    for table_spec in table_specs:
+        for replicate in table_spec.replicates:
             specs |= replicate.specs
             seed = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
             cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed)
@@ -184,15 +184,15 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
 
 
 def summarize_custom_pretrainings(
-    tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results
+    tables: Sequence[Table], table_specs: Sequence[TableSpec], results: Results
 ) -> list[tuple[str, int, LearningSummary]]:
     """Return the cell name, seed and summary of each pretraining run in custom sweeps and custom rows."""
     names = {table.layout.table: table.layout.cell_names() for table in tables}
     labels: dict[str, tuple[str, int]] = {}
-    for expansion in expansions:
-        for replicate in expansion.replicates:
-            if replicate.pretraining and replicate.cell in expansion.row_names:
-                name = names.get(expansion.table, {}).get(replicate.cell, replicate.cell)
+    for table_spec in table_specs:
+        for replicate in table_spec.replicates:
+            if replicate.pretraining and replicate.cell in table_spec.row_names:
+                name = names.get(table_spec.table, {}).get(replicate.cell, replicate.cell)
                 labels.setdefault(replicate.encoder_key, (name, replicate.pretraining.seed))
     summaries = []
     for key, (name, seed) in labels.items():
@@ -204,15 +204,15 @@ def summarize_custom_pretrainings(
 # Learning curves
 
 
-def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results) -> dict[str, Any]:
+def collect_curves(tables: Sequence[Table], table_specs: Sequence[TableSpec], results: Results) -> dict[str, Any]:
     """Return the learning curves for the page's script. Each run, and each list of epochs, is stored once.
 
     `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
     the name, colour and run keys of each cell, and `tables` the cells of each table in the order of its rows.
     """
     pretrainings: dict[str, PretrainSpec] = {}
-    for expansion in expansions:
-        pretrainings |= {one.encoder_key: one.pretraining for one in expansion.replicates if one.pretraining}
+    for table_spec in table_specs:
+        pretrainings |= {one.encoder_key: one.pretraining for one in table_spec.replicates if one.pretraining}
 
     titles = list(CURVE_TITLES.values())
     lines: dict[str, dict[str, tuple[int, str]]] = {}
@@ -233,12 +233,12 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
     cells: dict[str, dict[str, Any]] = {}
     cells_by_table = {}
     tables_by_id = {table.layout.table: table for table in tables}
-    for expansion in expansions:
-        if expansion.table not in tables_by_id:
+    for table_spec in table_specs:
+        if table_spec.table not in tables_by_id:
             continue
-        if described := _describe_cells(tables_by_id[expansion.table], expansion, results, lines):
+        if described := _describe_cells(tables_by_id[table_spec.table], table_spec, results, lines):
             cells |= described
-            cells_by_table[expansion.table] = list(described)
+            cells_by_table[table_spec.table] = list(described)
     return {"titles": titles, "tables": cells_by_table, "cells": cells, "lines": lines, "epochs": list(epoch_lists)}
 
 
@@ -259,22 +259,22 @@ def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict
 
 
 def _describe_cells(
-    table: Table, expansion: ExpandedTable, results: Results, with_curves: Collection[str]
+    table: Table, table_spec: TableSpec, results: Results, with_curves: Collection[str]
 ) -> dict[str, dict[str, Any]]:
     """Return the entries of a plot's legend, for the cells of a table that have curves."""
     names = table.layout.cell_names()
-    colours = _choose_colours(expansion, names)
+    colours = _choose_colours(table_spec, names)
     described = {}
     for row in table.rows:
         for cell in cells_by_group(row).values():
             seeds: list[dict[str, Any]] = []
-            for replicate in expansion.with_cells([cell]).replicates:
+            for replicate in table_spec.with_cells([cell]).replicates:
                 seeds += tabulate_seed(replicate, results, [NO_METRIC])
             keys = {one["seed"]: one["encoder_key"] for one in seeds if one["encoder_key"] in with_curves}
             if not keys:
                 continue
             known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
-            described[f"{expansion.table}:{cell}"] = {
+            described[f"{table_spec.table}:{cell}"] = {
                 "name": names[cell] + format_signs(count_marks(seeds), known),
                 "colour": colours[cell],
                 "keys": keys,
@@ -282,12 +282,12 @@ def _describe_cells(
     return described
 
 
-def _choose_colours(expansion: ExpandedTable, names: Mapping[str, str]) -> dict[str, str]:
+def _choose_colours(table_spec: TableSpec, names: Mapping[str, str]) -> dict[str, str]:
     """Give each combination of swept values a colour, and every other cell the colour of its method.
 
     Methods with the same values share a colour, and the page's script gives them different dashes.
     """
-    swept = {cell.name: repr(cell.combination) for cell in expansion.declared.values() if cell.combination}
+    swept = {cell.name: repr(cell.combination) for cell in table_spec.declared.values() if cell.combination}
     colours = {cell: _choose_method_colour(name) for cell, name in names.items() if cell not in swept}
     free = [colour for colour in VALUE_COLOURS if colour not in colours.values()]
     by_values = dict(zip(dict.fromkeys(swept.values()), cycle(free or VALUE_COLOURS)))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
-from harness.config.expansion.expanded_table import CellReplicate, ReplacedSetting, describe_training
+from harness.config.expansion.table_spec import CellReplicate, ReplacedSetting, describe_training
 from harness.config.experiment.custom_rows import CustomCell
 from harness.config.experiment.labels import title_dataset
 from harness.core.text import shorten_hashes

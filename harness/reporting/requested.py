@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from harness.config.expansion.expand import declared_cell_ids, expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.custom_rows import list_cells_of
 from harness.config.experiment.definition import read_table
@@ -18,86 +18,86 @@ from harness.tracking.run_index import list_keys, list_seeds
 USUAL_SEEDS = 3  # the findings use this many seeds if available, even where the paper has only one
 
 
-def list_requested_cells(expansion: ExpandedTable) -> list[str]:
+def list_requested_cells(table_spec: TableSpec) -> list[str]:
     """Return all cells or, if the user added methods or encoders to a paper's table, only the cells of these rows."""
-    experiment = expansion.experiment
-    cells = expansion.declared
+    experiment = table_spec.experiment
+    cells = table_spec.declared
     if not (experiment.table and (experiment.methods or experiment.encoders)):
-        return list(expansion.cells)
+        return list(table_spec.cells)
     papers = {*declared_cell_ids(experiment.table), UNTRAINED_CELL}
     named = set()
     for method in experiment.methods:
         named.update(list_cells_of(method, cells.values()))
-    return [name for name in expansion.cells if name in named or cells[name].row not in papers]
+    return [name for name in table_spec.cells if name in named or cells[name].row not in papers]
 
 
-def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+def limit_seeds(table_spec: TableSpec, results: Results) -> TableSpec:
     """Limit a paper's table to the profile's number of seeds, plus further seeds that have already been run.
 
     This also holds for a table that is changed or swept, unless the user has chosen the seeds.
     """
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if not experiment.table or experiment.seed_count or experiment.seeds != read_table(experiment.table).seeds:
-        return expansion
-    count = read_profile(expansion.profile).seeds or len(expansion.seeds)
-    return keep_finished_seeds(expansion, count, results)
+        return table_spec
+    count = read_profile(table_spec.profile).seeds or len(table_spec.seeds)
+    return keep_finished_seeds(table_spec, count, results)
 
 
-def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) -> ExpandedTable:
+def keep_finished_seeds(table_spec: TableSpec, count: int, results: Results) -> TableSpec:
     """Keep the first `count` seeds, plus the following seeds that have been run for every cell."""
-    requested = expansion.with_cells(list_requested_cells(expansion))
-    while count < len(expansion.seeds):
+    requested = table_spec.with_cells(list_requested_cells(table_spec))
+    while count < len(table_spec.seeds):
         states = [results.seed_state(one) for one in requested.replicates if one.position == count]
         if not states or "pending" in states:
             break
         count += 1
-    return expansion.with_first_seeds(count)
+    return table_spec.with_first_seeds(count)
 
 
-def restrict_to_requested(expansion: ExpandedTable) -> ExpandedTable:
+def restrict_to_requested(table_spec: TableSpec) -> TableSpec:
     """Return a table with only the cells and seeds that a command should run."""
-    replicates = tuple(one for one in expansion.replicates if one.evaluation_key not in expansion.only_shown)
-    return replace(expansion, replicates=replicates).with_cells(list_requested_cells(expansion))
+    replicates = tuple(one for one in table_spec.replicates if one.evaluation_key not in table_spec.only_shown)
+    return replace(table_spec, replicates=replicates).with_cells(list_requested_cells(table_spec))
 
 
-def choose_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+def choose_seeds(table_spec: TableSpec, results: Results) -> TableSpec:
     """Return a table with its default seeds and the further seeds that it has results for, unless the user chose."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if experiment.origin.has_chosen_seeds:
-        return expansion
-    expansion = limit_seeds(expansion, results)
-    index = results.read_index(expansion.profile, expansion.name)
+        return table_spec
+    table_spec = limit_seeds(table_spec, results)
+    index = results.read_index(table_spec.profile, table_spec.name)
     if index is not None:
-        return _add_further_seeds(expansion, len(list_seeds(index).union(expansion.seeds)), list_keys(index), results)
+        return _add_further_seeds(table_spec, len(list_seeds(index).union(table_spec.seeds)), list_keys(index), results)
     # A file without indexes does not say which table has run a seed. A profile that saves on seeds welcomes them all.
-    if isinstance(results, ResultsFile) and experiment.is_packaged and read_profile(expansion.profile).seeds:
-        return _add_further_seeds(expansion, USUAL_SEEDS, set(results.keys()), results)
-    return expansion
+    if isinstance(results, ResultsFile) and experiment.is_packaged and read_profile(table_spec.profile).seeds:
+        return _add_further_seeds(table_spec, USUAL_SEEDS, set(results.keys()), results)
+    return table_spec
 
 
-def _add_further_seeds(expansion: ExpandedTable, count: int, own: set[str], results: Results) -> ExpandedTable:
+def _add_further_seeds(table_spec: TableSpec, count: int, own: set[str], results: Results) -> TableSpec:
     """Add the seeds, up to `count` in all, that have ended with a run among the keys `own`.
 
     In a table of the papers, each cell gets only its finished seeds. Other cells may compete, so all get the same.
     """
-    if count <= len(expansion.seeds):
-        return expansion
-    full = expand_experiment(replace(expansion.experiment, seed_count=count), expansion.profile)
-    full = full.with_cells(expansion.cells)
+    if count <= len(table_spec.seeds):
+        return table_spec
+    full = expand_experiment(replace(table_spec.experiment, seed_count=count), table_spec.profile)
+    full = full.with_cells(table_spec.cells)
     positions = []
     unfinished = set()
     for one in full.replicates:
-        if one.position < len(expansion.seeds):
+        if one.position < len(table_spec.seeds):
             continue
         if own.isdisjoint(one.keys) or results.seed_state(one) not in FINISHED_STATES:
             unfinished.add(one.evaluation_key)
         elif one.cell != UNTRAINED_CELL:
             positions.append(one.position)
     if not positions:
-        return expansion
+        return table_spec
     full = full.with_first_seeds(max(positions) + 1)
-    if expansion.experiment.is_packaged:
+    if table_spec.experiment.is_packaged:
         finished = tuple(one for one in full.replicates if one.evaluation_key not in unfinished)
-        return replace(expansion, seeds=full.seeds, replicates=finished)
-    only_shown = expansion.only_shown | unfinished
-    return replace(expansion, seeds=full.seeds, replicates=full.replicates, only_shown=only_shown)
+        return replace(table_spec, seeds=full.seeds, replicates=finished)
+    only_shown = table_spec.only_shown | unfinished
+    return replace(table_spec, seeds=full.seeds, replicates=full.replicates, only_shown=only_shown)

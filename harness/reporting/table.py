@@ -10,10 +10,11 @@ from functools import cached_property
 from operator import attrgetter
 from typing import Any
 
-from harness.config.expansion.expanded_table import (
+from harness.config.expansion.scale_notices import describe_unequal_lengths
+from harness.config.expansion.table_spec import (
     CellReplicate,
-    ExpandedTable,
     ReplacedSetting,
+    TableSpec,
     describe_conversions,
     describe_methods,
     describe_partial_batches,
@@ -21,7 +22,6 @@ from harness.config.expansion.expanded_table import (
     describe_unapplied_settings,
     describe_untrained_network,
 )
-from harness.config.expansion.scale_notices import describe_unequal_lengths
 from harness.config.experiment.cells import UNTRAINED_CELL, is_before_training
 from harness.config.experiment.labels import METHOD_COLUMN, title_dataset
 from harness.core.text import escape_controls, join_words, shorten_hashes
@@ -313,25 +313,25 @@ def _find_quotable_groups(table: Table) -> set[str]:
 
 def build_table(
     layout: TableLayout,
-    expansion: ExpandedTable | None,
+    table_spec: TableSpec | None,
     results: Results,
     profile: str = "",
     prepared: PreparedDatasets = PreparedDatasets(),  # noqa: B008  # frozen
 ) -> Table:
     """Build a table from its layout and the results of its runs.
 
-    If a table has no runs, `expansion` is None, and `profile` is the profile for which the table is printed.
+    If a table has no runs, `table_spec` is None, and `profile` is the profile for which the table is printed.
     """
     if layout.table == IMAGE_COUNT_TABLE:
         layout = replace(layout, legend=(*layout.legend, *prepared.legend))
-    if expansion is None:
+    if table_spec is None:
         return Table(layout, profile, _place_numbers(layout, {}, profile, prepared))
 
     metrics = {cell: layout.group_metrics(group) for cell, (_, group) in layout.locate_cells().items()}
-    frame = tabulate_results(expansion, results, {UNTRAINED_CELL: layout.metrics, **metrics})
-    layout = rank_rows(layout, expansion, frame)
-    measured = _add_scale(summarize_seeds(frame), expansion)
-    numbers = _place_numbers(layout, measured, expansion.profile, prepared)
+    frame = tabulate_results(table_spec, results, {UNTRAINED_CELL: layout.metrics, **metrics})
+    layout = rank_rows(layout, table_spec, frame)
+    measured = _add_scale(summarize_seeds(frame), table_spec)
+    numbers = _place_numbers(layout, measured, table_spec.profile, prepared)
 
     untrained = {}
     if UNTRAINED_CELL not in metrics:  # a sweep has a row for it, and most of the papers' tables have a note
@@ -339,17 +339,17 @@ def build_table(
             if (UNTRAINED_CELL, metric) in measured and not metric.startswith(PRETRAIN_METRIC_PREFIX):
                 untrained[metric] = measured[UNTRAINED_CELL, metric]
 
-    table = Table(layout, expansion.profile, numbers, untrained, has_chosen_data=expansion.has_chosen_data)
-    table = _add_settings(table, expansion)
-    table = _add_runs(table, expansion, results)
-    if expansion.experiment.display.baseline:
-        table = _add_differences(table, expansion)
+    table = Table(layout, table_spec.profile, numbers, untrained, has_chosen_data=table_spec.has_chosen_data)
+    table = _add_settings(table, table_spec)
+    table = _add_runs(table, table_spec, results)
+    if table_spec.experiment.display.baseline:
+        table = _add_differences(table, table_spec)
     return table
 
 
-def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) -> dict[Place, CellNumber]:
+def _add_scale(numbers: Mapping[Place, CellNumber], table_spec: TableSpec) -> dict[Place, CellNumber]:
     """Annotate each number with whether it is comparable with the paper's."""
-    replicates = expansion.replicates
+    replicates = table_spec.replicates
     scaled = {one.cell for one in replicates if not one.at_paper_scale}
     on_toy_data = {one.cell for one in replicates if one.evaluation.data.is_toy}
     pretrained = {one.cell for one in replicates if one.pretraining}
@@ -362,7 +362,7 @@ def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) ->
                 number,
                 at_paper_scale=cell not in scaled,
                 is_toy=cell in on_toy_data,
-                shows_std=expansion.experiment.display.plus_minus == "std",
+                shows_std=table_spec.experiment.display.plus_minus == "std",
             )
     return known
 
@@ -398,9 +398,9 @@ def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
                     yield cell, metric
 
 
-def _add_settings(table: Table, expansion: ExpandedTable) -> Table:
+def _add_settings(table: Table, table_spec: TableSpec) -> Table:
     """Annotate a table with how its settings differ from the paper's."""
-    replicates = expansion.replicates
+    replicates = table_spec.replicates
     keys = defaultdict[str, tuple[object, ...]](tuple)
     conditions = defaultdict[str, tuple[object, ...]](tuple)
     precisions = set()
@@ -414,7 +414,7 @@ def _add_settings(table: Table, expansion: ExpandedTable) -> Table:
     if table.layout.has_paper:
         scale_note = scale_note or describe_evaluation_scale(replicates)
         datasets = _find_replaced_datasets(replicates)
-    seeds = len(expansion.seeds)
+    seeds = len(table_spec.seeds)
     untrained = [one for one in replicates if one.encoder.initial_seed is not None]
     return replace(
         table,
@@ -423,20 +423,20 @@ def _add_settings(table: Table, expansion: ExpandedTable) -> Table:
         scale_note=scale_note,
         datasets=datasets,
         used_values=_find_used_values(table.layout, replicates),
-        varied_settings=_find_varied_settings(expansion),
-        replaced=notable_replacements_by_method(replicates, expansion.custom_cells),
+        varied_settings=_find_varied_settings(table_spec),
+        replaced=notable_replacements_by_method(replicates, table_spec.custom_cells),
         same_run_cells=group_equal_cells(keys),
         same_condition_cells=group_equal_cells(conditions),
-        fewer_seeds=(seeds, expansion.seeds_declared) if seeds < expansion.seeds_declared else None,
-        tuned_on=expansion.tuned_on,
+        fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,
+        tuned_on=table_spec.tuned_on,
         in_float16="float16" in precisions,
     )
 
 
-def _find_varied_settings(expansion: ExpandedTable) -> dict[str, dict[str, Any]]:
+def _find_varied_settings(table_spec: TableSpec) -> dict[str, dict[str, Any]]:
     """Return the settings that have several values among the cells in which they have an effect."""
     values = defaultdict[str, dict[str, Any]](dict)
-    for cell, settings in expansion.cell_settings.items():
+    for cell, settings in table_spec.cell_settings.items():
         for setting, value in settings.items():
             if value is not None and not setting.endswith("seed"):
                 values[setting][cell] = value
@@ -476,7 +476,7 @@ def _read_setting(spec: PretrainSpec, setting: str) -> Any:
     return value[int(index.removesuffix("]"))] if index else value
 
 
-def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table:
+def _add_runs(table: Table, table_spec: TableSpec, results: Results) -> Table:
     """Annotate a table with the caveats, legend lines and notes derived from its runs."""
     caveats = defaultdict[str, list[str]](list)
     edge_choices = defaultdict[str, list[str]](list)
@@ -484,7 +484,7 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     changed_files: list[str] = []
     commits: dict[str, str] = {}
     packages = defaultdict[str, list[str]](list)
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         changed: list[str] = []
         finished = results.finished(replicate.keys)
         sources = results.list_sources(replicate.encoder) if finished else {}
@@ -505,26 +505,26 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
 
     layout = table.layout
     notes = [
-        *describe_unequal_lengths(expansion),
-        *describe_partial_batches(expansion),
-        *describe_untrained_network(expansion),
-        *describe_size_differences(expansion),
+        *describe_unequal_lengths(table_spec),
+        *describe_partial_batches(table_spec),
+        *describe_untrained_network(table_spec),
+        *describe_size_differences(table_spec),
         *layout.notes,
         *_describe_mixed_versions(layout, packages),
-        *describe_conversions(expansion),
+        *describe_conversions(table_spec),
     ]
     if changed_code and not commits:  # for an exported file, `describe_origin` reports the change
         cells = [f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items()]
         notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {'; '.join(cells)}.")
-    notes += _describe_accepted_code(expansion, results)
+    notes += _describe_accepted_code(table_spec, results)
     legend = (
         *layout.legend,
-        *describe_methods(expansion),
-        *describe_unapplied_settings(expansion),
-        *_describe_small_sets(table, expansion.replicates),
+        *describe_methods(table_spec),
+        *describe_unapplied_settings(table_spec),
+        *_describe_small_sets(table, table_spec.replicates),
     )
-    if expansion.note:
-        legend += (expansion.note,)
+    if table_spec.note:
+        legend += (table_spec.note,)
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
     return replace(
         table,
@@ -536,10 +536,10 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
     )
 
 
-def _describe_accepted_code(expansion: ExpandedTable, results: Results) -> Iterator[str]:
+def _describe_accepted_code(table_spec: TableSpec, results: Results) -> Iterator[str]:
     """Yield a note for each change of code that the user has accepted, with the cells and seeds that depend on it."""
     seeds_by_statement = defaultdict[str, list[str]](list)
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         finished = results.finished(replicate.keys)
         sources = results.list_sources(replicate.encoder) if finished else {}
         for record in (*finished, *results.list_records(sources)):
@@ -589,21 +589,21 @@ def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> I
     yield from filter(None, dict.fromkeys(notes))
 
 
-def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
+def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     """Add the differences from the baseline, and summarise the main differences if there are only a few."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     layout = table.layout
     names = layout.cell_names() | {UNTRAINED_CELL: "the untrained encoder"}
     methods = dict(names)  # a method's name is enough if it is unambiguous
     if layout.row_names:
-        methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in expansion.row_values.items()}
-    baseline_names = names if experiment.display.baseline in expansion.declared else methods
+        methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in table_spec.row_values.items()}
+    baseline_names = names if experiment.display.baseline in table_spec.declared else methods
     which_simclr = layout.simclr if experiment.display.baseline == "simclr" else ""
 
     differences = {}
     main: dict[str, Difference] = {}
     untrained = {(UNTRAINED_CELL, metric): number for metric, number in table.untrained.items()}
-    for found in compare_with_baseline(expansion, table.numbers | untrained):
+    for found in compare_with_baseline(table_spec, table.numbers | untrained):
         cell = found.number.cell
         difference = replace(found, baseline_name="SimCLR" if which_simclr else baseline_names[found.baseline.cell])
         differences[cell, found.number.metric] = difference

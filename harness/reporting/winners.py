@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, is_before_training
 from harness.config.experiment.labels import lower_heading, title_row, title_settings
 from harness.core.text import join_words
@@ -14,9 +14,9 @@ from harness.reporting.frame import score_cells, tabulate_results
 from harness.tracking.results import Results
 
 
-def require_validation_scores(expansion: ExpandedTable, cells: Collection[str], choice: str, remedy: str) -> None:
+def require_validation_scores(table_spec: TableSpec, cells: Collection[str], choice: str, remedy: str) -> None:
     """Raise ConfigError if one of these cells has no validation score; `choice` is what the scores should select."""
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         config = replicate.evaluation_config
         if config is None or replicate.cell not in cells or replicate.validation_metric:
             continue
@@ -24,53 +24,53 @@ def require_validation_scores(expansion: ExpandedTable, cells: Collection[str], 
         if config.has_validation:
             problem += f", because it trains on {replicate.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"
-        raise expansion.experiment.error("evaluate", f"{problem}; {remedy}")
+        raise table_spec.experiment.error("evaluate", f"{problem}; {remedy}")
 
 
-def list_rivals(expansion: ExpandedTable) -> dict[str, list[str]]:
+def list_rivals(table_spec: TableSpec) -> dict[str, list[str]]:
     """Return the cells that compete in each swept row (keyed by row id) and overall (`best`)."""
-    rivals = {expansion.declared[cells[0]].row: cells for cells in expansion.group_cells_by_row()}
+    rivals = {table_spec.declared[cells[0]].row: cells for cells in table_spec.group_cells_by_row()}
     rivals[BEST_CELL] = [
-        cell for cell in expansion.cells if not (is_before_training(cell) or expansion.declared[cell].repeats)
+        cell for cell in table_spec.cells if not (is_before_training(cell) or table_spec.declared[cell].repeats)
     ]
     return rivals
 
 
-def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
+def read_scores(table_spec: TableSpec, results: Results) -> dict[str, float]:
     """Return the validation score of each finished cell as `score_cells` does, so that higher is better."""
-    return score_cells(expansion, tabulate_results(expansion, results))
+    return score_cells(table_spec, tabulate_results(table_spec, results))
 
 
-def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[str, str]:
+def find_winners(table_spec: TableSpec, scores: Mapping[str, float]) -> dict[str, str]:
     """Return the best cell of each swept row (keyed by row id) and overall (`best`), once all candidates have scores.
 
     Ties go to the first cell.
     """
     winners = {}
-    for name, cells in list_rivals(expansion).items():
+    for name, cells in list_rivals(table_spec).items():
         if cells and scores.keys() >= set(cells):
             winners[name] = max(cells, key=scores.__getitem__)
     return winners
 
 
-def resolve_best_baseline(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+def resolve_best_baseline(table_spec: TableSpec, results: Results) -> TableSpec:
     """Replace the baseline `best` with the best cell, or with no baseline if the best cell is not yet known."""
-    if expansion.experiment.display.baseline != BEST_CELL:
-        return expansion
-    best = find_winners(expansion, read_scores(expansion, results)).get(BEST_CELL, "")
-    return replace(expansion, experiment=expansion.experiment.with_display(baseline=best))
+    if table_spec.experiment.display.baseline != BEST_CELL:
+        return table_spec
+    best = find_winners(table_spec, read_scores(table_spec, results)).get(BEST_CELL, "")
+    return replace(table_spec, experiment=table_spec.experiment.with_display(baseline=best))
 
 
-def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list[str]:
+def describe_edges(table_spec: TableSpec, winners: Mapping[str, str]) -> list[str]:
     """Return a line for each row whose winner has the smallest or the largest value that was tried for a setting."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     titles = title_settings(experiment, experiment.varied)
     lines = []
-    for names in expansion.group_cells_by_row():
-        cells = [expansion.declared[name] for name in names]
+    for names in table_spec.group_cells_by_row():
+        cells = [table_spec.declared[name] for name in names]
         if cells[0].row not in winners:
             continue
-        winner = expansion.declared[winners[cells[0].row]]
+        winner = table_spec.declared[winners[cells[0].row]]
         edges = []
         for setting, value in winner.combination.items():
             tried = [cell.combination[setting] for cell in cells if setting in cell.combination]

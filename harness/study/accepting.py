@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
 from harness.planning.plan import list_runs, name_runs
@@ -24,19 +24,19 @@ from harness.tracking.records import FINISHED_STATES, RunsFolder
 from harness.tracking.results import Results
 
 
-def accept_changed_runs(expansions: Sequence[ExpandedTable], reason: str, runs: RunsFolder, say: Say) -> None:
+def accept_changed_runs(table_specs: Sequence[TableSpec], reason: str, runs: RunsFolder, say: Say) -> None:
     """Accept the present code for each run that other code has computed. Outdated and running runs are left out."""
     if not reason.strip():
         raise ConfigError("--reason is empty", "say why the change does not affect the results")
     specs: dict[str, RunSpec] = {}
-    for expansion in expansions:
-        specs |= expansion.runs()
+    for table_spec in table_specs:
+        specs |= table_spec.runs()
 
     results = Results(runs)
     commit = current_commit()
     changed = []
     files: set[str] = set()
-    for run in list_runs(expansions, runs):
+    for run in list_runs(table_specs, runs):
         record = results.record(run.key)
         if record is None:
             continue

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import name_owner, read_saved
 from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder
@@ -50,11 +50,11 @@ def open_mlflow(site: Site) -> Mlflow:
     return Mlflow(site.tracking_uri, site.home)
 
 
-def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site) -> Results:
+def sync_results(table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], site: Site) -> Results:
     """Sync to MLflow and read the results back. If MLflow is unreachable, warn and use the local records."""
     keys = [run.key for run in runs if run.status != "unreadable"]  # the command has already warned of these
     results = read_results(site.runs, keys, warn=print_notice)
-    begun = [one for one in expansions if _has_begun(one, results)]
+    begun = [one for one in table_specs if _has_begun(one, results)]
     if not begun:
         return results
     mlflow = open_mlflow(site)
@@ -66,18 +66,18 @@ def sync_results(expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun],
     return results
 
 
-def send_files(expansions: Sequence[ExpandedTable], written: Iterable[Path], site: Site) -> None:
+def send_files(table_specs: Sequence[TableSpec], written: Iterable[Path], site: Site) -> None:
     """Upload each experiment's current definition and report files as MLflow artifacts."""
     mlflow = open_mlflow(site)
     saved = [path for path in written if not path.is_relative_to(site.home / UNSAVED_FOLDER)]
     try:
-        for expansion in expansions:
-            files = _pack_definition(expansion)
+        for table_spec in table_specs:
+            files = _pack_definition(table_spec)
             for path in saved:
-                if path.name.startswith(f"{expansion.name}.") and path.suffix in TABLE_ENDINGS:
+                if path.name.startswith(f"{table_spec.name}.") and path.suffix in TABLE_ENDINGS:
                     files[path.name] = path.read_bytes()
             if files:
-                _wait_for(partial(mlflow.send_files, expansion, files))
+                _wait_for(partial(mlflow.send_files, table_spec, files))
     except (OSError, TrackingError) as error:
         print_notice(f"{error}; the current definitions and tables were not uploaded to MLflow")
 
@@ -89,15 +89,15 @@ def sync_home(site: Site) -> int:
     mlflow.tag_lost_rows(site.runs)
     for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
         try:
-            expansion = expand_experiment(recall_experiment(name, profile), profile)
+            table_spec = expand_experiment(recall_experiment(name, profile), profile)
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
             if name != name_owner(name):  # the best trials of its search are no longer known
                 mlflow.hide_experiment(profile, name)
             continue
-        if _has_begun(expansion, results):
-            _sync(mlflow, [expansion], results, site)
-            folder = experiment_folder(replace(expansion.experiment, name=name_owner(name)), profile)
-            send_files([expansion], list_folder(folder), site)
+        if _has_begun(table_spec, results):
+            _sync(mlflow, [table_spec], results, site)
+            folder = experiment_folder(replace(table_spec.experiment, name=name_owner(name)), profile)
+            send_files([table_spec], list_folder(folder), site)
     return mlflow.rows_sent
 
 
@@ -113,17 +113,17 @@ def update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
         print_notice(f"{error}; `harness mlflow sync` updates MLflow later")
 
 
-def _has_begun(expansion: ExpandedTable, results: Results) -> bool:
+def _has_begun(table_spec: TableSpec, results: Results) -> bool:
     """Return whether there is anything to send. The evaluation of a diverged encoder has a result, but no run."""
-    if results.list_records(expansion.runs()):
+    if results.list_records(table_spec.runs()):
         return True
-    return any(results.seed_state(replicate) == "diverged" for replicate in expansion.replicates)
+    return any(results.seed_state(replicate) == "diverged" for replicate in table_spec.replicates)
 
 
-def _sync(mlflow: Mlflow, expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, Copy]:
+def _sync(mlflow: Mlflow, table_specs: Sequence[TableSpec], results: Results, site: Site) -> dict[str, Copy]:
     """Send the rows of experiments, and return the records that were read back."""
     copies: dict[str, Copy] = {}
-    for asked in expansions:
+    for asked in table_specs:
         copies |= mlflow.sync_experiment(_expand_definition(asked, site), asked, results, print_notice)
     return copies
 
@@ -145,7 +145,7 @@ def _wait_for(ask: Callable[[], Answer]) -> Answer:
         raise TrackingError("MLflow timed out") from None
 
 
-def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
+def _expand_definition(asked: TableSpec, site: Site) -> TableSpec:
     """Return all cells and seeds of the experiment's current definition, even if the command selects only some."""
     seeds = list_seeds(read_index(site.home, asked.profile, asked.name)).union(asked.seeds)
     try:
@@ -159,9 +159,9 @@ def _expand_definition(asked: ExpandedTable, site: Site) -> ExpandedTable:
         return asked
 
 
-def _pack_definition(expansion: ExpandedTable) -> dict[str, bytes]:
+def _pack_definition(table_spec: TableSpec) -> dict[str, bytes]:
     """Return the definition of a saved experiment for `--from`, and its human-readable YAML file."""
-    definition = pack_definitions([expansion.name]).get(expansion.name)
+    definition = pack_definitions([table_spec.name]).get(table_spec.name)
     if definition is None:
         return {}
     yaml = json.loads(definition)["files"][EXPERIMENT_FILE]
@@ -180,7 +180,7 @@ class BackgroundSync:
         self._begun = begun
         self._every_seconds = every_seconds
         self._mlflow = open_mlflow(site)
-        self._expansions = plan.expansions
+        self._table_specs = plan.table_specs
         self._waiting = [run.key for run in plan.missing]
         self._polls = Counter[tuple[str, str | None]]()  # by run key and state, so a new state is sent at once
         self._periods = {run.key: math.ceil(len(run.cells) / ROWS_PER_POLL) for run in plan.missing}
@@ -197,8 +197,8 @@ class BackgroundSync:
         self._thread.join(STOP_TIMEOUT_S)
 
     @cached_property
-    def _definitions(self) -> list[ExpandedTable]:
-        return [_expand_definition(one, self._site) for one in self._expansions]
+    def _definitions(self) -> list[TableSpec]:
+        return [_expand_definition(one, self._site) for one in self._table_specs]
 
     def send(self) -> None:
         """Sync the next group of runs."""
@@ -206,12 +206,12 @@ class BackgroundSync:
         records = self._site.runs.read_all(polled, self._warn_once)
         states = {key: records[key].state if key in records else None for key in polled}
         due = {key for key, state in states.items() if self._polls[key, state] % self._periods[key] == 0}
-        for defined, expansion in zip(self._definitions, self._expansions, strict=True):
-            for replicate in expansion.replicates:
+        for defined, table_spec in zip(self._definitions, self._table_specs, strict=True):
+            for replicate in table_spec.replicates:
                 if self._stop.is_set():
                     return
                 if not due.isdisjoint(replicate.keys):
-                    asked = replace(expansion, replicates=(replicate,))
+                    asked = replace(table_spec, replicates=(replicate,))
                     self._mlflow.send_rows(defined, asked, self._site.runs, self._warn_once)
         self._polls.update(states.items())
         for key in polled:
@@ -230,8 +230,8 @@ class BackgroundSync:
         while not self._stop.wait(self._every_seconds):
             try:
                 if not has_definitions:  # this also hides the rows of earlier definitions
-                    _sync(self._mlflow, self._expansions, Results(self._site.runs), self._site)
-                    send_files(self._expansions, (), self._site)
+                    _sync(self._mlflow, self._table_specs, Results(self._site.runs), self._site)
+                    send_files(self._table_specs, (), self._site)
                     has_definitions = True
                 self.send()
                 is_down = False

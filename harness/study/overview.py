@@ -55,8 +55,8 @@ def _list_started(name: str, entry: HistoryEntry, site: Site) -> list[NeededRun]
         return []
     try:
         experiment = replace(recall_experiment(name, entry.profile), precision=entry.precision)
-        expansion = expand_experiment(experiment, entry.profile, also=list_seeds(index))
+        table_spec = expand_experiment(experiment, entry.profile, also=list_seeds(index))
     except ConfigError:  # its definition is gone, or no longer fits the profile
         return []
     keys = list_keys(index)
-    return [run for run in list_runs([expansion], site.runs) if run.key in keys]
+    return [run for run in list_runs([table_spec], site.runs) if run.key in keys]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import name_owner
 from harness.config.experiment.naming import complete_name
 from harness.config.experiment.saved_state import list_profiles
@@ -48,13 +48,13 @@ def find_profile(addresses: Iterable[str]) -> str:
     return choose_profile(profiles)
 
 
-def mention_other_profiles(expansions: Iterable[ExpandedTable], site: Site) -> None:
+def mention_other_profiles(table_specs: Iterable[TableSpec], site: Site) -> None:
     """Say which of these experiments also have runs with another profile."""
     names_by_profile: dict[str, dict[str, None]] = {}
-    for expansion in expansions:
-        name = name_owner(expansion.name)
-        if not expansion.ignores_profile:
-            for profile in list_profiles_with_runs(site.home, site.runs, name, besides=expansion.profile):
+    for table_spec in table_specs:
+        name = name_owner(table_spec.name)
+        if not table_spec.ignores_profile:
+            for profile in list_profiles_with_runs(site.home, site.runs, name, besides=table_spec.profile):
                 names_by_profile.setdefault(profile, {})[name] = None
     for profile, names in names_by_profile.items():
         listed = join_words(names) if len(names) <= _MOST_NAMES else f"{len(names)} of these tables"

@@ -9,7 +9,7 @@ from functools import cache, cached_property, partial
 from pathlib import Path
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import FINAL_SUFFIX, name_owner, saved_names
 from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
 from harness.core.errors import ConfigError
@@ -60,8 +60,8 @@ class Usage:
         """Return the runs of an experiment's present and earlier definitions, without the runs that it refers to."""
         runs: set[str] = set()
         for table in _list_tables((self._profile, name)):
-            expansion = self._expand(table)
-            runs |= self._list_recorded(table).union(expansion.runs() if expansion else ())
+            table_spec = self._expand(table)
+            runs |= self._list_recorded(table).union(table_spec.runs() if table_spec else ())
         return runs
 
     def find_other_users(self, keys: Collection[str], names: Collection[str]) -> dict[str, list[str]]:
@@ -87,8 +87,8 @@ class Usage:
         """Return why the saved definition of an experiment must stay, or "" if it can be removed."""
         if profiles := list_profiles_with_runs(self._site.home, self._site.runs, name, besides=self._profile):
             return f"it has results with the {join_words(profiles)} profile"
-        for folder, expansion in self._queued:
-            if expansion.name == name:
+        for folder, table_spec in self._queued:
+            if table_spec.name == name:
                 return f"the job in {folder} may still be queued"
         if any(file.is_relative_to(self._site.experiments / name) for file in self.list_foreign_reports(name)):
             return "another results directory may use it"
@@ -139,10 +139,10 @@ class Usage:
         for owner in {*indexed, *((self._profile, name) for name in self.names)}:
             uses[owner] = set()
             for table in _list_tables(owner):
-                expansion = self._expand(table)
-                uses[owner] |= self._list_recorded(table) | (_list_used_runs(expansion) if expansion else set())
-        for folder, expansion in self._queued:  # a job still runs if its experiment is removed
-            uses.setdefault((expansion.profile, f"the job {folder.name}"), set()).update(_list_used_runs(expansion))
+                table_spec = self._expand(table)
+                uses[owner] |= self._list_recorded(table) | (_list_used_runs(table_spec) if table_spec else set())
+        for folder, table_spec in self._queued:  # a job still runs if its experiment is removed
+            uses.setdefault((table_spec.profile, f"the job {folder.name}"), set()).update(_list_used_runs(table_spec))
         return {owner: self._add_sources(keys) for owner, keys in uses.items()}
 
     @cached_property
@@ -162,11 +162,11 @@ class Usage:
         return keys
 
     @cached_property
-    def _queued(self) -> list[tuple[Path, ExpandedTable]]:
+    def _queued(self) -> list[tuple[Path, TableSpec]]:
         queued = []
         for folder in list_queued_jobs(self._site.home):
             with suppress(ConfigError), open_job(folder) as job:  # a damaged job cannot start
-                queued += [(folder, one) for one in resolve_request(job.request, job.profile).expansions]
+                queued += [(folder, one) for one in resolve_request(job.request, job.profile).table_specs]
         return queued
 
     def _add_sources(self, keys: Iterable[str]) -> set[str]:
@@ -179,7 +179,7 @@ class Usage:
             waiting += sources
         return found
 
-    def _expand(self, owner: Owner) -> ExpandedTable | None:
+    def _expand(self, owner: Owner) -> TableSpec | None:
         profile, name = owner
         try:
             experiment = recall_experiment(name, profile)
@@ -194,9 +194,9 @@ def _list_tables(owner: Owner) -> list[Owner]:
     return [owner, (profile, name + FINAL_SUFFIX)]
 
 
-def _list_used_runs(expansion: ExpandedTable) -> set[str]:
-    references = [one.reference.run for one in expansion.replicates if one.reference]
-    return set(references).union(*(one.keys for one in expansion.replicates))
+def _list_used_runs(table_spec: TableSpec) -> set[str]:
+    references = [one.reference.run for one in table_spec.replicates if one.reference]
+    return set(references).union(*(one.keys for one in table_spec.replicates))
 
 
 def _read_sources(runs: RunsFolder, key: str) -> set[str]:

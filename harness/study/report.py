@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
@@ -107,34 +107,34 @@ def build_tables(
     resolved: ResolvedStudy, results: Results, prepared: PreparedDatasets, origin: str = ""
 ) -> dict[str, Table]:
     """Return the tables by id, with the numbers of all runs that have finished so far, compared with the paper."""
-    expansions = _shown_runs(resolved, results)
+    table_specs = _shown_runs(resolved, results)
     tables = {}
     for name, layout in resolved.layouts.items():
-        expansion = expansions.get(name)
+        table_spec = table_specs.get(name)
         shown = layout
-        if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
-            shown = _quote_other_cells(layout, expansion)
-        tables[name] = replace(build_table(shown, expansion, results, resolved.profile, prepared), origin=origin)
+        if table_spec and (table_spec.experiment.methods or table_spec.experiment.encoders):
+            shown = _quote_other_cells(layout, table_spec)
+        tables[name] = replace(build_table(shown, table_spec, results, resolved.profile, prepared), origin=origin)
     return tables
 
 
-def _quote_other_cells(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+def _quote_other_cells(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return a layout that shows only the paper's numbers for the cells that are not run."""
-    ours = {*expansion.cells, *layout.custom_rows}
+    ours = {*table_spec.cells, *layout.custom_rows}
     quoted = []
     for row in layout.rows:
         quoted += [cell for cell in cells_by_group(row).values() if cell not in ours]
     return replace(layout, quoted=tuple(quoted))
 
 
-def _shown_runs(resolved: ResolvedStudy, results: Results) -> dict[str, ExpandedTable]:
+def _shown_runs(resolved: ResolvedStudy, results: Results) -> dict[str, TableSpec]:
     """Return the experiments, omitting cells that were not requested and have no result."""
-    shown = {one.table: resolve_best_baseline(one, results) for one in resolved.expansions}
-    for name, expansion in shown.items():
-        cells = list_requested_cells(expansion)
-        if len(cells) < len(expansion.cells):
-            cells += [one.cell for one in expansion.replicates if results.seed_state(one) in FINISHED_STATES]
-            shown[name] = expansion.with_cells(cells)
+    shown = {one.table: resolve_best_baseline(one, results) for one in resolved.table_specs}
+    for name, table_spec in shown.items():
+        cells = list_requested_cells(table_spec)
+        if len(cells) < len(table_spec.cells):
+            cells += [one.cell for one in table_spec.replicates if results.seed_state(one) in FINISHED_STATES]
+            shown[name] = table_spec.with_cells(cells)
     return shown
 
 
@@ -162,7 +162,7 @@ def write_report(
     for folder in set(folders.values()):
         check_tables_writable(folder)
     report = _start_report(resolved, tables, judged)
-    expansions = _shown_runs(resolved, results)
+    table_specs = _shown_runs(resolved, results)
     # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
     report.lines += [
@@ -170,14 +170,14 @@ def write_report(
         for name in sorted(kept)
     ]
     figures = [one for one in resolved.figures if not set(one.table_ids()) <= set(kept)]
-    drawn = _write_paper_figures(figures, tables, resolved.expansions, results, folders)
+    drawn = _write_paper_figures(figures, tables, resolved.table_specs, results, folders)
 
     def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
         return Page(
             profile=resolved.profile,
             tables=shown,
-            expansions=tuple(expansions[name] for name in names if name in expansions),
+            table_specs=tuple(table_specs[name] for name in names if name in table_specs),
             results=results,
             figures=tuple(drawn[one.figure] for one in figures if one.figure in drawn and one.table_ids()[0] in names),
             run_progress=progress,
@@ -188,7 +188,7 @@ def write_report(
     for name, paths in written.items():
         advice: list[str] = []
         if not resolved.experiments[name].is_packaged:
-            advice += _advise_on_scale(tables[name], expansions[name])
+            advice += _advise_on_scale(tables[name], table_specs[name])
             paths.extend(_write_custom_page(build_page([name]), folders[name]))
         if name in printed:
             _add_table(report, printed[name], advice)
@@ -258,7 +258,7 @@ def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) 
 def _write_paper_figures(
     figures: Sequence[PaperFigure],
     tables: Mapping[str, Table],
-    expansions: Sequence[ExpandedTable],
+    table_specs: Sequence[TableSpec],
     results: Results,
     folders: Mapping[str, Path],
 ) -> dict[str, FigureFile]:
@@ -268,7 +268,7 @@ def _write_paper_figures(
         from harness.reporting.figures import drawing, paper_figure  # noqa: PLC0415  # imports matplotlib
 
         folder = folders[figure.table_ids()[0]]
-        if picture := paper_figure.draw_paper_figure(figure, tables, expansions, results):
+        if picture := paper_figure.draw_paper_figure(figure, tables, table_specs, results):
             drawn[figure.figure] = drawing.write_drawing(picture, folder)
         else:
             drawing.delete_drawing(f"figure{figure.figure}", folder)
@@ -301,10 +301,10 @@ def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:
     report.lines += [*table.conclusions.values(), *compare_collapses(table)]
 
 
-def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:
+def _advise_on_scale(table: Table, table_spec: TableSpec) -> Iterator[str]:
     """Suggest training BYOL as a baseline if a custom method is not comparable with the published numbers."""
     layout = table.layout
-    custom = expansion.custom_cells.values()
+    custom = table_spec.custom_cells.values()
     if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom):
         yield f"{layout.name} is not comparable with the paper; add --method byol to train BYOL with the same setup"
 
@@ -351,7 +351,7 @@ def write_paper(
     figures = list(resolved.figures)
     if resolved.request.everything:
         figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
-    drawings = [paper_figure.draw_paper_figure(figure, tables, resolved.expansions, results) for figure in figures]
+    drawings = [paper_figure.draw_paper_figure(figure, tables, resolved.table_specs, results) for figure in figures]
     drawings += map(sweeps.draw_sweep_figure, shown.values())
 
     folder = parent / _name_paper_folder(resolved, two_columns)

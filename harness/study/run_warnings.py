@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.planning.estimate import (
     warn_of_changed_code,
     warn_of_other_results,
@@ -19,14 +19,14 @@ from harness.study.snapshots import warn_of_missing_snapshots
 
 
 def warn_of_results(
-    expansions: Sequence[ExpandedTable], runs: Sequence[NeededRun], site: Site, *, redoes_changed: bool = False
+    table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], site: Site, *, redoes_changed: bool = False
 ) -> None:
     """Warn about results that are unreadable or stale; not about changed code if these runs are about to be redone."""
     warn_of_unreadable_records(runs, site)
     if not redoes_changed:
         warn_of_changed_code(runs)
     warn_of_outdated_runs(runs)
-    warn_of_source_runs(expansions, site)
+    warn_of_source_runs(table_specs, site)
 
 
 def warn_of_plan(
@@ -42,8 +42,8 @@ def warn_of_plan(
         redoes_changed: as in `warn_of_results`.
 
     """
-    warn_of_results(plan.expansions, plan.runs, site, redoes_changed=redoes_changed)
+    warn_of_results(plan.table_specs, plan.runs, site, redoes_changed=redoes_changed)
     warn_of_missing_snapshots(plan.runs, site.runs)
     if not starts_now:
         warn_of_missing_datasets(plan, site)
-    warn_of_other_results(plan.expansions, plan.runs, site, redefined)
+    warn_of_other_results(plan.table_specs, plan.runs, site, redefined)

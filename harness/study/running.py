@@ -57,18 +57,18 @@ from harness.tracking.results import Results
 
 def plan_execution(resolved: ResolvedStudy, site: Site, say: Say) -> Plan:
     """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
-    requested = [add_paper_names(expansion) for expansion in resolved.requested]
+    requested = [add_paper_names(table_spec) for table_spec in resolved.requested]
     plan = plan_runs(requested, resolved.profile, site)
     local = _find_other_machine(plan, site)
     if local is None or local.memory_gb or resolved.patterns:
         return plan
     affordable = []
-    for expansion in requested:
-        expensive = {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}
+    for table_spec in requested:
+        expensive = {name for name, cell in table_spec.custom_cells.items() if not cell.is_cheapest}
         if expensive:
             problem = f"no GPU found, so {len(expensive)} cells that train the whole encoder are skipped"
-            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
-        affordable.append(expansion.with_cells(set(expansion.cells) - expensive))
+            say(f"{table_spec.name}: {problem}; --cell '*' (CELL='*') includes them")
+        affordable.append(table_spec.with_cells(set(table_spec.cells) - expensive))
     if affordable == requested:
         return plan
     return plan_runs(affordable, resolved.profile, site)
@@ -80,7 +80,7 @@ def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
         say(f"repeating runs whose weights were deleted when another candidate was selected: {titles}")
-        plan = plan_runs(plan.expansions, profile, site)
+        plan = plan_runs(plan.table_specs, profile, site)
     if plan.missing:
         _announce(plan, site, say)
     ready = ensure_datasets(plan, site)
@@ -111,7 +111,7 @@ def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *
         print_notice(line)
     if rescued:  # this job has skipped the runs that depend on them, and the other job may have ended
         say(f"another command has finished runs that had failed here: {name_runs(rescued)}")
-        return execute_missing(plan_runs(plan.expansions, profile, site), resolved, site, say, debug=debug)
+        return execute_missing(plan_runs(plan.table_specs, profile, site), resolved, site, say, debug=debug)
     if not failures:
         failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
     return problems + failures
@@ -142,10 +142,10 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
     """Return the tables in which every cell has at least one finished seed."""
     missing = {run.key for run in plan.missing}
     tables = set()
-    for expansion in plan.expansions:
-        cells = {replicate.cell for replicate in expansion.replicates if replicate.evaluation_key not in missing}
-        if cells == set(expansion.cells):
-            tables.add(expansion.table)
+    for table_spec in plan.table_specs:
+        cells = {replicate.cell for replicate in table_spec.replicates if replicate.evaluation_key not in missing}
+        if cells == set(table_spec.cells):
+            tables.add(table_spec.table)
     return tables
 
 
@@ -284,8 +284,8 @@ def check_custom_methods(plan: Plan, site: Site, say: Say, widths: Mapping[str, 
             method_check.check_at_first_use(spec, file, site.runs, say, announce)
             if sha256 in sharing:
                 method_check.check_shared_batch(spec, file, site.runs, say)
-    for expansion in plan.expansions:
-        refuse_unused_settings(expansion, checked, site.runs)
+    for table_spec in plan.table_specs:
+        refuse_unused_settings(table_spec, checked, site.runs)
 
 
 def check_custom_transforms(plan: Plan, site: Site) -> None:
@@ -338,5 +338,5 @@ def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], 
     if not confirm():
         raise ConfigError("nothing was retired or repeated", "use --yes to skip the confirmation")
     retire_runs(site.runs, changed, "its code has changed since then")  # with their evaluations
-    say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")
+    say(f"`harness clean --restore {' '.join(one.name for one in plan.table_specs)}` undoes this")
     return changed

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, find_experiment, name_owner
 from harness.config.experiment.labels import lower_heading, title_row, title_settings
 from harness.config.find_files import short_name
@@ -37,7 +37,7 @@ def recall_experiment(name: str, profile: str) -> Experiment:
     return declare_final_table(experiment, limit_seeds(expand_experiment(experiment, profile), results), results)
 
 
-def declare_final_table(experiment: Experiment, trials: ExpandedTable, results: Results) -> Experiment:
+def declare_final_table(experiment: Experiment, trials: TableSpec, results: Results) -> Experiment:
     """Return the experiment that reruns each method's best trial on new seeds; raise ConfigError if it is not known."""
     search = experiment.search
     assert search is not None, "the caller has a search"
@@ -67,7 +67,7 @@ def declare_final_table(experiment: Experiment, trials: ExpandedTable, results: 
     )
 
 
-def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
+def _choose_winners(trials: TableSpec, results: Results) -> dict[str, str]:
     """Return the best cell of each searched row; a trial without a finite score ranks last."""
     scores = read_scores(trials, results)
     found = find_winners(trials, dict.fromkeys(trials.cells, -math.inf) | scores)
@@ -83,7 +83,7 @@ def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
     return winners
 
 
-def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
+def _describe_search(search: SearchConfig, trials: TableSpec) -> str:
     """Describe the number of distinct trials per method, the search ranges, and how the best trials were selected."""
     keys: dict[str, dict[str, str]] = {}  # by method and cell; one for each cell, however many seeds it has
     for replicate in trials.replicates:
@@ -99,9 +99,9 @@ def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
 
 
-def _trains(expansion: ExpandedTable) -> bool:
+def _trains(table_spec: TableSpec) -> bool:
     """Return whether every searched row is pretrained. The seeds of a given encoder need not be new."""
-    return not any(cell.imported for cell in expansion.declared.values() if cell.trial)
+    return not any(cell.imported for cell in table_spec.declared.values() if cell.trial)
 
 
 def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mapping[str, str]) -> list[str]:
@@ -118,7 +118,7 @@ def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mappi
     return texts
 
 
-def describe_winners(best: ExpandedTable) -> str:
+def describe_winners(best: TableSpec) -> str:
     """Return the message that announces the best trials and their test runs."""
     names = [name for cell, name in best.run_names.items() if best.declared[cell].trial]
     pronoun = "them" if len(names) > 1 else "it"
@@ -128,7 +128,7 @@ def describe_winners(best: ExpandedTable) -> str:
     return f"best on the validation split: {'; '.join(names)}; {test}"
 
 
-def describe_later_runs(experiment: Experiment, trials: ExpandedTable) -> list[str]:
+def describe_later_runs(experiment: Experiment, trials: TableSpec) -> list[str]:
     """Describe the runs of a search that cannot be planned yet, because they depend on the search results."""
     if experiment.search is None:
         return []

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.text import pluralize, print_notice
 from harness.planning.plan import NeededRun, run_title
 from harness.tracking.records import RunsFolder
 from harness.tracking.snapshots import list_snapshots, suggest_training_again
 
 
-def refuse_useless_snapshots(expansions: Sequence[ExpandedTable]) -> None:
+def refuse_useless_snapshots(table_specs: Sequence[TableSpec]) -> None:
     """Raise ConfigError if snapshots are requested, but no pretraining run is long enough to have any."""
-    requesting = [one for one in expansions if one.experiment.snapshot_every]
+    requesting = [one for one in table_specs if one.experiment.snapshot_every]
     lengths = []
-    for expansion in requesting:
-        pretrainings = [one.pretraining for one in expansion.replicates if one.pretraining]
-        if any(map(expansion.list_snapshot_epochs, pretrainings)):
+    for table_spec in requesting:
+        pretrainings = [one.pretraining for one in table_spec.replicates if one.pretraining]
+        if any(map(table_spec.list_snapshot_epochs, pretrainings)):
             return
         lengths += [spec.schedule.epochs for spec in pretrainings]
     if not requesting:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL
 from harness.config.experiment.definition import (
     FINAL_SUFFIX,
@@ -100,7 +100,7 @@ class ResolvedStudy:
     """A request, expanded into runs for one profile.
 
     Attributes:
-        expansions: the runs of the requested tables, and of any other cells that the figures and findings show.
+        table_specs: the runs of the requested tables, and of any other cells that the figures and findings show.
         patterns: the cells to run, as shell-style patterns; empty for all cells.
         finals: the final table of each search whose trials have ended.
 
@@ -109,7 +109,7 @@ class ResolvedStudy:
     request: Request
     profile: str
     figures: tuple[PaperFigure, ...] = ()
-    expansions: tuple[ExpandedTable, ...]
+    table_specs: tuple[TableSpec, ...]
     patterns: tuple[str, ...] = ()
     finals: tuple[Experiment, ...] = ()
 
@@ -122,25 +122,25 @@ class ResolvedStudy:
         return (*self.request.tables, *(final.id for final in self.finals))
 
     @property
-    def unfinished_searches(self) -> list[ExpandedTable]:
+    def unfinished_searches(self) -> list[TableSpec]:
         """Return the trials of the searches that have no final table."""
-        searches = [one for one in self.expansions if self.experiments[one.table].search]
+        searches = [one for one in self.table_specs if self.experiments[one.table].search]
         return [one for one in searches if one.table + FINAL_SUFFIX not in self.experiments]
 
     @cached_property
     def layouts(self) -> dict[str, TableLayout]:
         """Return the layout of each experiment's table."""
-        layouts = {expansion.table: build_layout(expansion) for expansion in self.expansions}
+        layouts = {table_spec.table: build_layout(table_spec) for table_spec in self.table_specs}
         return {name: layouts.get(name) or read_table_layout(name) for name in self.experiments}
 
     @cached_property
-    def requested(self) -> list[ExpandedTable]:
+    def requested(self) -> list[TableSpec]:
         """Return the experiments, restricted to the cells to run."""
-        expansions = list(map(restrict_to_requested, self.expansions))
+        table_specs = list(map(restrict_to_requested, self.table_specs))
         if self.patterns:
-            matching = _match_cells(self.patterns, expansions)
-            expansions = [one.with_cells(matching) for one in expansions]
-        return [one for one in expansions if one.cells]
+            matching = _match_cells(self.patterns, table_specs)
+            table_specs = [one.with_cells(matching) for one in table_specs]
+        return [one for one in table_specs if one.cells]
 
     def with_definition(self, experiment: Experiment) -> ResolvedStudy:
         """Return a copy with an experiment's definition replaced. The new definition must give the same runs."""
@@ -149,25 +149,25 @@ class ResolvedStudy:
 
     def with_seeds(self, results: Results) -> ResolvedStudy:
         """Return a copy in which each table also has the further seeds that it has finished."""
-        return replace(self, expansions=tuple(choose_seeds(one, results) for one in self.expansions))
+        return replace(self, table_specs=tuple(choose_seeds(one, results) for one in self.table_specs))
 
     def with_finals(self, results: Results) -> ResolvedStudy:
         """Return a copy in which each search has the final table that follows from these results, or none."""
-        expansions = [one for one in self.expansions if one.name == name_owner(one.name)]
+        table_specs = [one for one in self.table_specs if one.name == name_owner(one.name)]
         finals = []
-        for trials in expansions:
+        for trials in table_specs:
             if (search := self.experiments[trials.table]).search:
                 with suppress(ConfigError):  # its best trials are not known
                     finals.append(declare_final_table(search, trials, results))
-        expansions += [choose_seeds(expand_experiment(final, self.profile), results) for final in finals]
-        return replace(self, expansions=tuple(expansions), finals=tuple(finals))
+        table_specs += [choose_seeds(expand_experiment(final, self.profile), results) for final in finals]
+        return replace(self, table_specs=tuple(table_specs), finals=tuple(finals))
 
 
-def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -> set[str]:
+def _match_cells(patterns: Sequence[str], table_specs: Sequence[TableSpec]) -> set[str]:
     """Return the cells that match any pattern; raise ConfigError if a pattern matches none."""
     known: dict[str, None] = {}
-    for expansion in expansions:
-        known |= dict.fromkeys(expansion.cells)
+    for table_spec in table_specs:
+        known |= dict.fromkeys(table_spec.cells)
     if not known:
         raise ConfigError("--cell: no runs are declared for the requested names, so there are no cells to choose from")
     matching = set()
@@ -224,20 +224,20 @@ def resolve_targets(
     if fitting:  # imports can take minutes, so they wait until it is clear that some target can use them
         changes = importer.import_inputs(changes)
     made: list[tuple[Experiment, Experiment]] = []  # each target before and after applying the options
-    expansions = {}
+    table_specs = {}
     for base, keys in fitting:
         try:
             its_changes = _fit_encoders(base, {key: changes[key] for key in keys})
             experiment = _apply_options(command.select(keys).sign(base), its_changes, importer)
             if experiment.has_runs:
-                expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
+                table_specs[experiment.id] = _expand_and_check(experiment, importer.profile)
             made.append((base, experiment))
         except ConfigError as error:
             if not ((is_modified or "labels" in changes) and base.is_packaged) or len(bases) == 1:
                 raise
             refusals.setdefault(str(error), []).append(base.name)
     _say_refusals(refusals, is_any_left=bool(made))
-    _check_baselines(list(expansions.values()))
+    _check_baselines(list(table_specs.values()))
     experiments = [experiment for _, experiment in made]
     warn_of_changed_inputs(experiments, source.unpacked if source else ())
     request = Request(
@@ -248,7 +248,7 @@ def resolve_targets(
         findings="findings" in targets or (everything and not is_modified),
         everything=everything and not is_modified,
     )
-    return _add_figures(request, expansions, importer.profile)
+    return _add_figures(request, table_specs, importer.profile)
 
 
 def _apply_options(target: Experiment, changes: Mapping[str, Any], importer: Importer) -> Experiment:
@@ -340,8 +340,8 @@ def _drop_repetitions(experiments: Sequence[Experiment]) -> tuple[Experiment, ..
 
 def resolve_request(request: Request, profile: str) -> ResolvedStudy:
     """Expand a request that `resolve_targets` has already created and validated."""
-    expansions = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
-    return _add_figures(request, expansions, profile)
+    table_specs = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
+    return _add_figures(request, table_specs, profile)
 
 
 def resolve_findings(resolved: ResolvedStudy, results: Results) -> ResolvedStudy:
@@ -354,33 +354,33 @@ def resolve_findings(resolved: ResolvedStudy, results: Results) -> ResolvedStudy
     request = Request(experiments=tuple(experiments), tables=(), findings=resolved.request.findings)
     findings = resolve_request(request, resolved.profile)
     default = read_profile(resolved.profile).seeds
-    counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in resolved.expansions}
-    expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
-    return replace(findings, expansions=tuple(expansions))
+    counts = {one.table: one.experiment.seed_count or default or len(one.seeds) for one in resolved.table_specs}
+    table_specs = [keep_finished_seeds(one, counts[one.table], results) for one in findings.table_specs]
+    return replace(findings, table_specs=tuple(table_specs))
 
 
-def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> ResolvedStudy:
+def _add_figures(request: Request, table_specs: Mapping[str, TableSpec], profile: str) -> ResolvedStudy:
     """Resolve a request with its figures. Tables needed only for figures or findings keep just the cells shown."""
-    by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
-    shown = [expansions[name] for name in request.tables if name in expansions]
+    by_table = {table_specs[name].experiment.table: table_specs[name] for name in request.drawn}
+    shown = [table_specs[name] for name in request.tables if name in table_specs]
     figures = _adapt_figures([FIGURES[name] for name in request.figures], by_table, shown)
     findings = read_findings() if request.findings else ()
-    needed = dict(expansions)
-    for name in expansions.keys() - request.tables:
-        cells = _list_drawn_cells(expansions[name], figures)
+    needed = dict(table_specs)
+    for name in table_specs.keys() - request.tables:
+        cells = _list_drawn_cells(table_specs[name], figures)
         for finding in findings:
             cells.update(cell for table, cell in finding.places if table == name)
-        needed[name] = expansions[name].with_cells(cells)
-    return ResolvedStudy(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
+        needed[name] = table_specs[name].with_cells(cells)
+    return ResolvedStudy(request=request, profile=profile, figures=figures, table_specs=tuple(needed.values()))
 
 
-def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) -> set[str]:
+def _list_drawn_cells(table_spec: TableSpec, figures: Sequence[PaperFigure]) -> set[str]:
     """Return the cells of an experiment that the figures show, and their counterparts in custom rows."""
     cells: set[str] = set()
     for figure in figures:
-        if expansion.table in figure.table_ids():
-            cells.update(figure.cells[expansion.experiment.table])
-    return cells | {name for name, custom in expansion.custom_cells.items() if custom.repeats in cells}
+        if table_spec.table in figure.table_ids():
+            cells.update(figure.cells[table_spec.experiment.table])
+    return cells | {name for name, custom in table_spec.custom_cells.items() if custom.repeats in cells}
 
 
 def read_targets(
@@ -505,20 +505,20 @@ def _read_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Re
 
 
 def _adapt_figures(
-    figures: Sequence[PaperFigure], by_table: Mapping[str, ExpandedTable], shown: Sequence[ExpandedTable]
+    figures: Sequence[PaperFigure], by_table: Mapping[str, TableSpec], shown: Sequence[TableSpec]
 ) -> tuple[PaperFigure, ...]:
     """Adapt the figures to the modified tables. A table with custom rows also gets its corresponding figure."""
     pairs = [(figure, by_table) for figure in figures]
-    for expansion in shown:
-        if expansion.custom_cells and find_base(expansion.experiment) and not expansion.experiment.varied:
-            own_table = {expansion.experiment.table: expansion}
+    for table_spec in shown:
+        if table_spec.custom_cells and find_base(table_spec.experiment) and not table_spec.experiment.varied:
+            own_table = {table_spec.experiment.table: table_spec}
             pairs += [(figure, own_table) for figure in FIGURES.values() if figure.takes_rows]
     adapted = [_adapt_figure(figure, tables) for figure, tables in pairs if tables.keys() >= set(figure.table_ids())]
     by_id = {figure.figure: figure for figure in adapted}
     return tuple(by_id.values())
 
 
-def _adapt_figure(figure: PaperFigure, tables: Mapping[str, ExpandedTable]) -> PaperFigure:
+def _adapt_figure(figure: PaperFigure, tables: Mapping[str, TableSpec]) -> PaperFigure:
     """Return a figure that plots these experiments instead of the papers' tables, with a matching id and caption."""
     experiment = tables[figure.table_ids()[0]].experiment
     if experiment.is_packaged:
@@ -527,7 +527,7 @@ def _adapt_figure(figure: PaperFigure, tables: Mapping[str, ExpandedTable]) -> P
     if changes := describe_changes(experiment):
         caption += f", changed to {changes}"
     ending = experiment.id.removeprefix(f"{experiment.table}-")
-    experiments = {name: expansion.table for name, expansion in tables.items()}
+    experiments = {name: table_spec.table for name, table_spec in tables.items()}
     return replace(figure, experiments=experiments, figure=f"{figure.figure}-{ending}", caption=caption)
 
 
@@ -572,43 +572,43 @@ def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
     return changes | {"encoders": kept, "labels": labels}
 
 
-def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
+def _expand_and_check(experiment: Experiment, profile: str) -> TableSpec:
     """Expand an experiment into runs, with extra validation unless it is an unmodified built-in table."""
-    expansion = expand_experiment(experiment, profile)
+    table_spec = expand_experiment(experiment, profile)
     if not experiment.is_packaged:
-        _check_batches(expansion)
-        _check_source_seeds(expansion)
+        _check_batches(table_spec)
+        _check_source_seeds(table_spec)
     if experiment.display.labels or not experiment.is_packaged:
-        build_layout(expansion)
-    return expansion
+        build_layout(table_spec)
+    return table_spec
 
 
-def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
+def _check_baselines(table_specs: Sequence[TableSpec]) -> None:
     """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without a baseline."""
-    for expansion in expansions:
-        name = expansion.experiment.display.baseline
-        if name in ("", BEST_CELL) or match_baseline_rows(expansion):
+    for table_spec in table_specs:
+        name = table_spec.experiment.display.baseline
+        if name in ("", BEST_CELL) or match_baseline_rows(table_spec):
             continue
-        rows = dict.fromkeys(cell.row for cell in expansion.declared.values())
-        problem = unknown_name_message(name, [*rows, *expansion.cells], "cell, method or encoder")
-        if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
-            problem = f"{name} is the only method; name one of its cells, such as {expansion.cells[0]}"
-        raise expansion.experiment.error("baseline", problem)
-    if expansions and all(
-        one.experiment.display.differences and not one.experiment.display.baseline for one in expansions
+        rows = dict.fromkeys(cell.row for cell in table_spec.declared.values())
+        problem = unknown_name_message(name, [*rows, *table_spec.cells], "cell, method or encoder")
+        if {name, find_recipe(name, table_spec.experiment.recipe)} & rows.keys():
+            problem = f"{name} is the only method; name one of its cells, such as {table_spec.cells[0]}"
+        raise table_spec.experiment.error("baseline", problem)
+    if table_specs and all(
+        one.experiment.display.differences and not one.experiment.display.baseline for one in table_specs
     ):
-        raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
+        raise table_specs[0].experiment.error("differences", "needs a baseline; name one with --baseline")
 
 
-def _check_source_seeds(expansion: ExpandedTable) -> None:
+def _check_source_seeds(table_spec: TableSpec) -> None:
     """Raise ConfigError if the user asks for seeds that an evaluated run lacks, and that no method could use."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     is_test_of_search = bool(experiment.row_combinations)  # the search has chosen its seeds
     if experiment.trained_methods or experiment.seeds_of == "evaluation" or is_test_of_search:
         return
     first = experiment.seeds[0]
     is_stated = experiment.origin.files and "seeds" in experiment.origin.places and not experiment.table
-    wanted = len(expansion.seeds) if experiment.origin.has_chosen_seeds or is_stated else 1
+    wanted = len(table_spec.seeds) if experiment.origin.has_chosen_seeds or is_stated else 1
     for described in map(read_description, experiment.encoders):
         usable = [seed for seed in described.runs if seed >= first]
         if described.runs and len(usable) < wanted:
@@ -619,9 +619,9 @@ def _check_source_seeds(expansion: ExpandedTable) -> None:
             raise ConfigError(f"{problem}, not {wanted}", remedy)
 
 
-def _check_batches(expansion: ExpandedTable) -> None:
+def _check_batches(table_spec: TableSpec) -> None:
     """Raise ConfigError if a batch would contain duplicate images, or a run would end before its first step."""
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         spec = replicate.pretraining
         if spec is not None and dataset_facts(spec.data.dataset).is_custom and spec.images < spec.global_batch_size:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.core.text import print_notice
@@ -22,11 +22,11 @@ from harness.tracking.records import RunsFolder
 _OF_ALL_NETWORKS = {"model.norm", "model.init"}  # with an encoder from timm or a file, only the heads can apply them
 
 
-def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], runs: RunsFolder) -> None:
+def refuse_unused_settings(table_spec: TableSpec, methods: Collection[str], runs: RunsFolder) -> None:
     """Raise ConfigError for a setting that every run ignores, and warn if only some method classes ignore it.
 
     Args:
-        expansion: the experiment.
+        table_spec: the experiment.
         methods: the hashes of the methods that may be run.
         runs: the folder with the imported encoders.
 
@@ -35,9 +35,9 @@ def refuse_unused_settings(expansion: ExpandedTable, methods: Collection[str], r
     defaults = list_defaults(PretrainSpec)
     applied: set[str] = set()
     problems: dict[str, str] = {}  # the setting of each message
-    pretrainings = {one.cell: one.pretraining for one in expansion.replicates if one.pretraining}
+    pretrainings = {one.cell: one.pretraining for one in table_spec.replicates if one.pretraining}
     for name, spec in pretrainings.items():
-        cell = expansion.declared[name]
+        cell = table_spec.declared[name]
         stated = cell.asked
         # a value such as `output_norm: false` only says that the class lacks something
         at_default = {key for key in stated.keys() & defaults if stated[key].value == defaults[key]}

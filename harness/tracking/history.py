@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.settings.profile import choose_precision
 from harness.core.errors import UserError
 from harness.core.files import list_folder, read_file, write_json
@@ -58,35 +58,35 @@ def read_history(home: Path, name: str = "*") -> list[HistoryEntry]:
     return sorted(entries, key=lambda entry: entry.unix_s, reverse=True)
 
 
-def add_to_history(home: Path, expansion: ExpandedTable, command: str, *, lease: str = "", job: str = "") -> None:
+def add_to_history(home: Path, table_spec: TableSpec, command: str, *, lease: str = "", job: str = "") -> None:
     """Record that a command runs or submits an experiment. A job has no command of its own."""
-    earlier = read_history(home, expansion.name)
-    earlier.sort(key=lambda entry: entry.profile != expansion.profile)
+    earlier = read_history(home, table_spec.name)
+    earlier.sort(key=lambda entry: entry.profile != table_spec.profile)
     entry = HistoryEntry(
-        name=expansion.name,
-        profile=expansion.profile,
+        name=table_spec.name,
+        profile=table_spec.profile,
         unix_s=time.time(),
         commands=(command,) if command else (),
-        precision=choose_precision(expansion.experiment.precision),
+        precision=choose_precision(table_spec.experiment.precision),
         lease=lease,
         job=job,
     )
-    if earlier and (expansion.experiment.origin.was_saved or not command):
+    if earlier and (table_spec.experiment.origin.was_saved or not command):
         commands = dict.fromkeys((*earlier[0].commands, *entry.commands))
         entry = replace(entry, commands=tuple(commands), job=job or earlier[0].job)
     _write_entry(home, entry)
 
 
 @contextmanager
-def record_command(home: Path, expansions: Sequence[ExpandedTable], command: str) -> Iterator[None]:
+def record_command(home: Path, table_specs: Sequence[TableSpec], command: str) -> Iterator[None]:
     """Add experiments to the history, where they count as running inside this context."""
     lease = uuid.uuid4().hex
     with ExitStack() as stack:
         with suppress(OSError):  # `_write_entry` warns if the history cannot be written
             stack.enter_context(hold_lease(home / HISTORY_FOLDER / _LEASES_FOLDER / lease))
             _delete_abandoned_leases(home)
-        for expansion in expansions:
-            add_to_history(home, expansion, command, lease=lease)
+        for table_spec in table_specs:
+            add_to_history(home, table_spec, command, lease=lease)
         try:
             yield
         except UserError:  # a refusal is not an interruption

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import CellReplicate
+from harness.config.expansion.table_spec import CellReplicate
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.core.text import print_notice

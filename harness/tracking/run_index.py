@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.files import is_storage_failure, list_folder, read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.text import print_notice
@@ -22,12 +22,12 @@ INDEX_FOLDER = "index"  # in HARNESS_HOME, with a file PROFILE/EXPERIMENT.json
 Index = dict[str, tuple[str, ...]]  # the keys of runs by `cell:seed`
 
 
-def add_to_index(home: Path, expansion: ExpandedTable) -> None:
+def add_to_index(home: Path, table_spec: TableSpec) -> None:
     """Add the current runs of an experiment to its index."""
-    file = index_file(home, expansion.profile, expansion.name)
+    file = index_file(home, table_spec.profile, table_spec.name)
     try:
         index = _read_index_file(file)
-        for replicate in expansion.replicates:
+        for replicate in table_spec.replicates:
             name = f"{replicate.cell}:{replicate.seed}"
             keys = list(index.get(name, ()))
             for key, spec in replicate.specs.items():

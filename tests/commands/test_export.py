@@ -34,7 +34,7 @@ def test_an_experiment_names_its_only_trained_encoder(
     monkeypatch.chdir(checkout.elsewhere)
     for name, grid in (("one", {"evaluate.epochs": [1, 2]}), ("two", {"tau": [0.5, 0.9]})):
         study = Study("byol", evaluate=["linear", "knn"], grid=grid, name=name)
-        save_experiment(study.experiments[0], study.resolved.expansions[0])
+        save_experiment(study.experiments[0], study.resolved.table_specs[0])
     assert main(["export", "one", "--seed", "0"]) == 0
     trained = expand_table("5b", "laptop", cell="byol").replicates[0].encoder_key
     assert [path.name for path in checkout.elsewhere.iterdir()] == [f"resnet_tiny-{trained}.safetensors"]

@@ -177,8 +177,8 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
 
 
 def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home: Path) -> None:
-    expansion = expand_table("5b", "imagenet", 1, "byol")
-    for key, spec in expansion.runs().items():
+    table_spec = expand_table("5b", "imagenet", 1, "byol")
+    for key, spec in table_spec.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}
         RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
     request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--gpus", "1")

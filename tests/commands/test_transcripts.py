@@ -42,7 +42,7 @@ DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective
 
 def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
     """Mock Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
-    replicates = [one for expansion in plan.expansions for one in expansion.replicates]
+    replicates = [one for table_spec in plan.table_specs for one in table_spec.replicates]
     for place, replicate in enumerate(replicates):
         choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
         for run in plan.missing:

@@ -12,7 +12,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expanded_table import CellReplicate
+from harness.config.expansion.table_spec import CellReplicate
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.specs.kinds import find_kinds
@@ -48,7 +48,7 @@ def write(name: str, text: str, extends: str = BYOL) -> str:
 
 
 def expand(*targets: str, **options: Any) -> dict[str, Any]:
-    (table,) = Study(targets, seeds=1, **options).resolved.expansions
+    (table,) = Study(targets, seeds=1, **options).resolved.table_specs
     return {replicate.cell: replicate for replicate in table.replicates}
 
 
@@ -439,7 +439,7 @@ def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() ->
 def test_a_queued_job_keeps_literal_values() -> None:
     study = Study(write("mine.yaml", "epochs: 1000"))
     with open_job(write_job(study.resolved, study.site.home)) as queued:
-        (table,) = Study(queued.request).resolved.expansions
+        (table,) = Study(queued.request).resolved.table_specs
     assert table.replicates[0].settings["schedule.epochs"] == 1000
 
 

@@ -50,7 +50,7 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
         for number in table.expected_numbers:
             assert number.status == "complete", name
 
-    shown = {key for expansion in study.resolved.expansions for key in expansion.runs()}
+    shown = {key for table_spec in study.resolved.table_specs for key in table_spec.runs()}
     assert shown.issuperset(ResultsFile(RESULTS / "laptop.json.gz").keys()), "every recorded seed is shown"
     (findings,) = (path for path in report.files if path.name == "findings.csv")
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
@@ -73,7 +73,7 @@ def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_chec
     """Table 16 shares its BYOL baseline with Table 5b, so only that cell has three seeds in this file."""
     file = export_table_5(own_checkout)
     findings = resolve_findings(harness.Study("findings", source=file).resolved, ResultsFile(file))
-    seeds = {one.table: len(one.seeds) for one in findings.expansions}
+    seeds = {one.table: len(one.seeds) for one in findings.table_specs}
     assert (seeds["5b"], seeds["16"]) == (3, 1)
 
 

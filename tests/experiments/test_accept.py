@@ -45,8 +45,8 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose learning rates are unscaled."""
     study = Study(CHECKOUT / "experiments" / "accept_cifar10.yaml", profile="imagenet")
-    (expansion,) = study.resolved.expansions
-    (replicate,) = expansion.replicates
+    (table_spec,) = study.resolved.table_specs
+    (replicate,) = table_spec.replicates
     run, probe = replicate.pretraining, replicate.evaluation
     schedule, optimizer = run.schedule, run.optimizer
     assert (schedule.epochs, schedule.warmup_epochs, schedule.batch_size) == (800, 10, 512)

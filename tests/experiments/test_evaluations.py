@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.find_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth.spec import DepthSpec
@@ -37,10 +37,10 @@ def raises_in(file: str, *names: object) -> Iterator[None]:
     assert mentions(re.sub(place, "", str(caught.value)), *names)
 
 
-def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:
+def keys_of(table_spec: TableSpec) -> list[tuple[str, ...]]:
     """Return, for each evaluation, the keys of the runs from which it selects the best."""
     found = []
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         assert isinstance(replicate.evaluation, ChoiceSpec)
         found.append(replicate.evaluation.candidates)
     return found
@@ -60,16 +60,16 @@ def test_the_candidates_of_table_2() -> None:
 
 def test_runs_are_listed_after_those_on_which_they_depend() -> None:
     """Check that each run is listed once, after all runs on which it depends, and that pretraining comes first."""
-    expansion = expand_table("fractions", "laptop")
-    runs = expansion.runs()
+    table_spec = expand_table("fractions", "laptop")
+    runs = table_spec.runs()
     kinds = [spec.kind for spec in runs.values()]
     assert "pretrain" not in kinds[kinds.count("pretrain") :]
-    seen: set[str] = set(expansion.encoders()) - set(runs)  # keys of untrained encoders, which need no run
+    seen: set[str] = set(table_spec.encoders()) - set(runs)  # keys of untrained encoders, which need no run
     for key, spec in runs.items():
         needed = spec.candidates if isinstance(spec, ChoiceSpec) else (getattr(spec, "subject", None),)
         assert {one for one in needed if one} <= seen
         seen.add(key)
-    assert [key for replicate in expansion.replicates for key in replicate.keys if key not in seen] == []
+    assert [key for replicate in table_spec.replicates for key in replicate.keys if key not in seen] == []
 
 
 def test_choices_share_their_candidates() -> None:
@@ -237,8 +237,8 @@ Edit = Callable[[str, str, str], None]
 RECORDS = {"segmentation": "mask", "detection": "boxes", "depth": "depth"}
 
 
-def evaluations(expansion: ExpandedTable, cell: str) -> list[str]:
-    return [replicate.evaluation_key for replicate in expansion.replicates if replicate.cell == cell]
+def evaluations(table_spec: TableSpec, cell: str) -> list[str]:
+    return [replicate.evaluation_key for replicate in table_spec.replicates if replicate.cell == cell]
 
 
 def test_the_segmentation_protocol_of_the_paper() -> None:
@@ -290,14 +290,14 @@ def test_a_raised_detection_learning_rate_comes_with_clipping(profile: str) -> N
 
 
 def test_the_five_seeds_share_one_pretraining() -> None:
-    expansion = expand_table("4a", "imagenet")
+    table_spec = expand_table("4a", "imagenet")
     of_three = {replicate.cell: replicate.encoder_key for replicate in expand_table("3", "imagenet").replicates}
     for method in ("byol", "simclr_repro"):
         cells = {f"{method}_segmentation": 5, f"{method}_detection": 1}
-        replicates = [replicate for replicate in expansion.replicates if replicate.cell in cells]
+        replicates = [replicate for replicate in table_spec.replicates if replicate.cell in cells]
         assert {replicate.encoder_key for replicate in replicates} == {of_three[f"linear_{method}_pets"]}
         for cell, seeds in cells.items():
-            assert len(set(evaluations(expansion, cell))) == seeds
+            assert len(set(evaluations(table_spec, cell))) == seeds
             assert [replicate.seed for replicate in replicates if replicate.cell == cell] == list(range(seeds))
         seeds_of = {one.seed for replicate in replicates for one in replicate.candidates}
         assert seeds_of == set(range(5)), "each seed must have its own candidates"

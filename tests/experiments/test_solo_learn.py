@@ -17,8 +17,8 @@ BLUR_AND_SOLARIZE = {"byol": [(0.0, 0.0), (0.0, 0.2)], "simclr": [(0.5, 0.0), (0
 @pytest.mark.usefixtures("own_checkout")
 def test_the_examples_have_the_data_schedule_and_online_results_of_their_source() -> None:
     study = Study(CHECKOUT / "examples" / "solo_learn" / "experiment.yaml", profile="imagenet")
-    (expansion,) = study.resolved.expansions
-    replicates = {replicate.cell: replicate for replicate in expansion.replicates}
+    (table_spec,) = study.resolved.table_specs
+    replicates = {replicate.cell: replicate for replicate in table_spec.replicates}
     (layout,) = study.resolved.layouts.values()
     for method, top1 in (("byol", 92.58), ("simclr", 90.74)):
         run = replicates[method].pretraining

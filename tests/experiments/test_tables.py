@@ -11,7 +11,7 @@ from itertools import pairwise
 import pytest
 
 from harness.config.expansion.expand import declared_cell_ids, expand_table
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.config.experiment.definition import table_ids
 from harness.config.find_files import profile_names
 from harness.evaluation.linear.spec import LinearSpec
@@ -137,7 +137,7 @@ KNOWN_TO_DIFFER = [
 
 
 @pytest.fixture(scope="module")
-def paper_scale() -> dict[str, ExpandedTable]:
+def paper_scale() -> dict[str, TableSpec]:
     """Return the runs of every table at the paper's scale with one seed."""
     return {table: expand_table(table, "imagenet", 1) for table in table_ids()}
 
@@ -147,13 +147,13 @@ def _layout(table: str) -> TableLayout:
     return read_table_layout(table)
 
 
-def _keys(expansion: ExpandedTable) -> dict[str, str]:
-    return {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
+def _keys(table_spec: TableSpec) -> dict[str, str]:
+    return {replicate.cell: replicate.encoder_key for replicate in table_spec.replicates}
 
 
-def _measured(expansion: ExpandedTable) -> dict[str, str]:
+def _measured(table_spec: TableSpec) -> dict[str, str]:
     """Return, for each cell, the key of the run that measures its accuracy: an evaluation or a supervised training."""
-    return {replicate.cell: replicate.evaluation_key for replicate in expansion.replicates}
+    return {replicate.cell: replicate.evaluation_key for replicate in table_spec.replicates}
 
 
 @pytest.mark.parametrize("table", PAPER)
@@ -168,29 +168,29 @@ def test_the_numbers_of_the_paper_add_up(table: str) -> None:
     assert sum(number.half_range or 0 for number in numbers) == pytest.approx(spread, abs=1e-9)
 
 
-def test_the_baseline_is_one_run(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_the_baseline_is_one_run(paper_scale: dict[str, TableSpec]) -> None:
     """Check that thirteen tables share the run of the 300-epoch baseline, and all print the same result, 72.5."""
     keys = {_keys(paper_scale[table])[cell] for table, cell in BASELINES.items()}
     assert len(keys) == 1
-    holding = {table for table, expansion in paper_scale.items() if keys & set(_keys(expansion).values())}
+    holding = {table for table, table_spec in paper_scale.items() if keys & set(_keys(table_spec).values())}
     assert holding == BASELINES.keys()
     assert {_layout(table).paper[cell]["linear_imagenet.top1"].mean for table, cell in BASELINES.items()} == {72.5}
 
 
-def test_a_copied_target_is_one_run(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_a_copied_target_is_one_run(paper_scale: dict[str, TableSpec]) -> None:
     """Check that cells with tau = 0, with a stop-gradient or with learning-rate multipliers of 1 share one run."""
     assert len({_keys(paper_scale[table])[cell] for table, cell in HARD_COPIES.items()}) == 1
 
 
-def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, TableSpec]) -> None:
     """Check that the paper's top-1 of a run is the same in every table that contains the run.
 
     The paper prints many results in more than one table. If two of our table files give different numbers for the same
     run, one of the files usually has a wrong number or setting.
     """
     printed: dict[str, dict[tuple[str, str], float]] = {}
-    for table, expansion in paper_scale.items():
-        for cell, key in _measured(expansion).items():
+    for table, table_spec in paper_scale.items():
+        for cell, key in _measured(table_spec).items():
             for metric, number in _layout(table).paper.get(cell, {}).items():
                 if metric.endswith(".top1"):
                     printed.setdefault(key, {})[table, cell] = number.mean
@@ -250,14 +250,14 @@ SAID: dict[tuple[str, str], Said] = {
 
 
 @pytest.mark.parametrize(("table", "column"), SAID)
-def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTable], table: str, column: str) -> None:
+def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, TableSpec], table: str, column: str) -> None:
     rows = _labels(table, column)
     for replicate in paper_scale[table].replicates:
         if isinstance(replicate.encoder, PretrainSpec):
             assert SAID[table, column](replicate.encoder) == rows[replicate.cell], replicate.cell
 
 
-def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, TableSpec]) -> None:
     views = _labels("7", "augmentations")
     logits = _labels("7", "regularization")
     for replicate in paper_scale["7"].replicates:
@@ -278,7 +278,7 @@ TITLED: dict[str, Said] = {
 
 
 @pytest.mark.parametrize("table", TITLED)
-def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, ExpandedTable], table: str) -> None:
+def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, TableSpec], table: str) -> None:
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
     for replicate in paper_scale[table].replicates:
@@ -287,9 +287,7 @@ def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expanded
 
 
 @pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
-def test_a_column_prints_the_field_that_it_names(
-    paper_scale: dict[str, ExpandedTable], table: str, column: str
-) -> None:
+def test_a_column_prints_the_field_that_it_names(paper_scale: dict[str, TableSpec], table: str, column: str) -> None:
     """Check that the settings printed in a table are those that its runs use at the paper's scale.
 
     At smaller scales, tables print the profile's value in a column beside the paper's value.
@@ -321,7 +319,7 @@ def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
     return {key.lstrip(".") for key in a if a[key] != b[key]}
 
 
-def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_the_steps_of_simclr(paper_scale: dict[str, TableSpec]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
     runs = [m.encoder for m in paper_scale["simclr_steps"].replicates if isinstance(m.encoder, PretrainSpec)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
@@ -331,7 +329,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
     assert keys[-1] == _keys(paper_scale["5b"])["simclr"] == _keys(paper_scale["19"])["simclr"]
 
 
-def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, TableSpec]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
     baseline = next(m.encoder for m in paper_scale["5b"].replicates if m.cell == "byol")
     assert isinstance(baseline, PretrainSpec)
@@ -368,7 +366,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
         assert len(set(values)) == len(values) - sum(len(cells) - 1 for cells in equal if cells[0] in runs) // 2
 
 
-def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) -> None:
+def test_the_tables_of_raft_share_runs(paper_scale: dict[str, TableSpec]) -> None:
     """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained networks."""
     one = _keys(paper_scale["raft1"])
     three = _keys(paper_scale["raft3"])

@@ -15,7 +15,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.driver_shutdown import StoppedBySignal
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
@@ -54,7 +54,7 @@ def site(tmp_path: Path, data: Path) -> Site:
 
 @pytest.fixture
 def plan_cell(
-    planned: Planning, two_cells: ExpandedTable, tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path
+    planned: Planning, two_cells: TableSpec, tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path
 ) -> Planning:
     """Return a function that plans a short pretraining and its probe; `loss` is a line of a custom method."""
 

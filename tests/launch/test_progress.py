@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.execution.progress_file import PhaseProgress, RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.launch import progress
@@ -42,7 +42,7 @@ def seen(done: int, total: int, rate: float) -> RunProgress:
 
 
 @pytest.fixture
-def queue(planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> RunQueue:
+def queue(planned: Planning, two_cells: TableSpec, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> RunQueue:
     """Return a queue whose progress is shown without pauses."""
     monkeypatch.setattr(progress, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(progress, "RUNS_PER_SECOND", 1000)
@@ -57,7 +57,7 @@ def begin(queue: RunQueue, place: int, hold: Callable[[str], Attempt], written: 
     (hold(run.key).folder / "progress.json").write_text(json.dumps(asdict(written)))
 
 
-def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: ExpandedTable) -> None:
+def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: TableSpec) -> None:
     run = planned(two_cells).runs[0]
     interrupted = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
     assert (interrupted.fraction_done, interrupted.eta_s) == (0.75, 50.0)
@@ -68,7 +68,7 @@ def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: Expa
 
 
 def test_the_remaining_time_of_a_run_leaves_out_its_compilation(
-    planned: Planning, two_cells: ExpandedTable, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    planned: Planning, two_cells: TableSpec, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.execution.run_observer.FILE_INTERVAL_S", 0.0)
     run = planned(two_cells).runs[0]
@@ -160,9 +160,9 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     runs: RunsFolder,
     hold: Callable[[str], Attempt],
 ) -> None:
-    (expansion,) = Study("byol", **options).resolved.requested
-    replicate = expansion.replicates[0]
-    queue = RunQueue(planned(expansion), runs)
+    (table_spec,) = Study("byol", **options).resolved.requested
+    replicate = table_spec.replicates[0]
+    queue = RunQueue(planned(table_spec), runs)
     run = queue.left[replicate.evaluation_key]
     attempt = hold(run.key)
     (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen(400, 400, 1.0))))

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.job_progress import PROGRESS_VARIABLE
 from harness.launch.progress import Progress
 from harness.launch.queue import RunQueue
@@ -29,7 +29,7 @@ def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def queue(planned: Planning, two_cells: ExpandedTable, runs: RunsFolder) -> RunQueue:
+def queue(planned: Planning, two_cells: TableSpec, runs: RunsFolder) -> RunQueue:
     return RunQueue(planned(two_cells), runs)
 
 

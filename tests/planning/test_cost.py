@@ -14,7 +14,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.find_files import profile_names
 from harness.evaluation.depth.spec import DepthSpec
 from harness.evaluation.detection.faster_rcnn import FasterRCNN
@@ -341,7 +341,7 @@ def a100() -> Machine:
 
 
 def test_speed_is_all_operations_divided_by_all_device_time(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     first, second, _ = two_cells.replicates
     flops = [replicate.encoder.workload(read_network_costs(), {}).flops for replicate in (first, second)]
@@ -361,7 +361,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 
 
 def test_the_time_for_compiling_is_not_extrapolated(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
     subject = two_cells.replicates[0].encoder
@@ -374,7 +374,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
 
 @pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
 def test_only_completed_runs_count(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine, state: str
+    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine, state: str
 ) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
     write(two_cells.replicates[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
@@ -382,7 +382,7 @@ def test_only_completed_runs_count(
 
 
 def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     first, second, third = two_cells.replicates
     subject = first.encoder
@@ -399,7 +399,7 @@ def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
     assert set(measured_speeds(runs, find_machine("h200", "here"))) == {WorkloadShape("pretrain", "resnet_tiny_x1", 16)}
 
 
-def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells: ExpandedTable) -> None:
+def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells: TableSpec) -> None:
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
     cpu = write(two_cells.replicates[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
     gpu = write(two_cells.replicates[0].encoder, "done", **ON_A100, **spent)
@@ -408,7 +408,7 @@ def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells
     assert device_seconds(gpu, find_machine("cpu", "here")) == 0
 
 
-def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
+def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: TableSpec, a100: Machine) -> None:
     """Check that if evaluations are trained together, the whole training time counts for each of them.
 
     An evaluation that is trained alone takes about as long.
@@ -434,14 +434,14 @@ def test_executed_runs_are_planned_at_the_time_they_took(
         assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
 
 
-def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
+def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: TableSpec, a100: Machine) -> None:
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
     record = write(two_cells.replicates[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
     assert device_seconds(record, a100) == 900
 
 
 def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")

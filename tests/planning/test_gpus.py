@@ -131,7 +131,7 @@ def test_a_cell_that_is_added_to_a_finished_table_gets_the_idle_gpus(
     planned: Planner, table5b: Plan, site: Site
 ) -> None:
     gpus = ClusterGpus(64, 80)
-    (whole,) = table5b.expansions
+    (whole,) = table5b.table_specs
     choose_resources(planned(whole.with_cells(set(whole.cells) - {"simclr"})), site, gpus)
     added = finish(table5b, lambda run: run.cells != ("table5b:simclr",))
     assert widths(added, site, gpus) == {"pretrain": {16}, "linear": {16}}
@@ -253,9 +253,9 @@ def test_scoring_a_classifier_again_takes_one_gpu_and_little_time(
     name = "dataset:imagenet:1:official:original"
     monkeypatch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: {f"{name}:test": "corrected"})
     write(trained.spec, "done", results={"pretrain.online_top1": 14.0}, inputs={f"{name}:train": "a", "scored": "b"})
-    without_classifier = make_plan(table5b.expansions, runs, table5b.speeds)
+    without_classifier = make_plan(table5b.table_specs, runs, table5b.speeds)
     (runs.attempt_folder(trained.key) / CLASSIFIER_FILE).touch()
-    plan = make_plan(table5b.expansions, runs, table5b.speeds)
+    plan = make_plan(table5b.table_specs, runs, table5b.speeds)
 
     (run,) = (run for run in plan.missing if run.key == trained.key)
     assert run.cost.flops == pytest.approx(50_000 * 2 * 4.1e9, rel=0.01)  # ResNet-50 on the test images

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from harness.cli import main
 from harness.commands.plan import describe_tables
 from harness.config.expansion.expand import expand_experiment, expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import read_table, table_ids
 from harness.core.from_dict import from_dict
 from harness.planning.cost import SPEED_WITHOUT_FFCV, MachineSpeeds, estimate_cost, read_network_costs
@@ -39,9 +39,7 @@ def statuses(plan: Plan, cell: str) -> tuple[str, ...]:
     return tuple(run.status for run in plan.runs if f"table5b:{cell}" in run.cells)
 
 
-def test_pretrainings_come_first_and_untrained_encoders_need_no_run(
-    planned: Planning, two_cells: ExpandedTable
-) -> None:
+def test_pretrainings_come_first_and_untrained_encoders_need_no_run(planned: Planning, two_cells: TableSpec) -> None:
     plan = planned(two_cells)
     assert plan.missing == plan.runs
     assert [run.kind for run in plan.runs] == ["pretrain"] * 2 + ["linear"] * 3
@@ -59,7 +57,7 @@ def test_pretrainings_come_first_and_untrained_encoders_need_no_run(
     ],
 )
 def test_the_record_decides_whether_a_run_is_repeated(
-    planned: Planning, write: Writing, two_cells: ExpandedTable, state: str, status: str, finished: bool
+    planned: Planning, write: Writing, two_cells: TableSpec, state: str, status: str, finished: bool
 ) -> None:
     write(two_cells.replicates[0].evaluation, state)
     run = next(run for run in planned(two_cells).runs if run.key == two_cells.replicates[0].evaluation_key)
@@ -67,9 +65,7 @@ def test_the_record_decides_whether_a_run_is_repeated(
     assert (run in planned(two_cells).missing) is not finished
 
 
-def test_evaluations_of_a_diverged_run_have_diverged(
-    planned: Planning, write: Writing, two_cells: ExpandedTable
-) -> None:
+def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: Writing, two_cells: TableSpec) -> None:
     write(two_cells.replicates[0].encoder, "diverged")
     plan = planned(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
@@ -77,7 +73,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(
 
 
 def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
-    write: Writing, two_cells: ExpandedTable, runs: RunsFolder
+    write: Writing, two_cells: TableSpec, runs: RunsFolder
 ) -> None:
     spec = two_cells.replicates[0].encoder
     record = write(spec, "stopped")
@@ -87,7 +83,7 @@ def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
 
 
 def test_reading_the_status_writes_nothing(
-    planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, hold: Callable[[str], Attempt]
+    planned: Planning, two_cells: TableSpec, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
     lease = hold(two_cells.replicates[0].encoder_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
@@ -111,7 +107,7 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
     assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
 
 
-def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: ExpandedTable) -> None:
+def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: TableSpec) -> None:
     replicates = tuple(replace(replicate, table="21") for replicate in two_cells.replicates)
     other = replace(two_cells, experiment=read_table("21"), replicates=replicates)
     alone = planned(two_cells)
@@ -154,7 +150,7 @@ SCALE = MachineSpeeds(MACHINE)
 
 
 @cache
-def tables() -> dict[str, ExpandedTable]:
+def tables() -> dict[str, TableSpec]:
     """Return all tables with the specs of their runs, at the paper's scale."""
     return {table: expand_table(table, "imagenet") for table in table_ids()}
 
@@ -162,14 +158,14 @@ def tables() -> dict[str, ExpandedTable]:
 class Graph:
     """All runs of some tables, counted in the simplest way: a dictionary of specs by key, and sets of keys."""
 
-    def __init__(self, expansions: Collection[ExpandedTable], states: dict[str, str] | None = None) -> None:
+    def __init__(self, table_specs: Collection[TableSpec], states: dict[str, str] | None = None) -> None:
         self.specs: dict[str, Spec] = {}
         self.encoders: dict[str, EncoderSpec] = {}
         self.tables: defaultdict[str, set[str]] = defaultdict(set)
         self.states = states or {}
         self.asked = 0
-        for expansion in expansions:
-            for replicate in expansion.replicates:
+        for table_spec in table_specs:
+            for replicate in table_spec.replicates:
                 self.encoders[replicate.encoder_key] = replicate.encoder
                 tried = {run_key(candidate): candidate for candidate in replicate.candidates}
                 own = {
@@ -181,7 +177,7 @@ class Graph:
                     if isinstance(spec, UntrainedEncoderSpec | ImportedEncoderSpec):
                         continue
                     self.specs[key] = spec
-                    self.tables[expansion.table].add(key)
+                    self.tables[table_spec.table].add(key)
                     self.asked += 1
 
     def to_run(self, keys: Collection[str]) -> set[str]:
@@ -222,9 +218,9 @@ class Remembered(RunsFolder):
 
 def plan_and_count(names: Collection[str], states: dict[str, str] | None = None) -> tuple[Plan, Graph]:
     """Return a plan for the tables, and a `Graph`, which counts the same runs in a simple way."""
-    expansions = [tables()[name] for name in names]
-    graph = Graph(expansions, states)
-    return make_plan(expansions, Remembered(graph), SCALE), graph
+    table_specs = [tables()[name] for name in names]
+    graph = Graph(table_specs, states)
+    return make_plan(table_specs, Remembered(graph), SCALE), graph
 
 
 def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
@@ -252,10 +248,10 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
 @pytest.mark.slow
 def test_a_plan_of_tables_that_share_runs_equals_a_simple_count() -> None:
     names = ["5b", "19", "2a"]
-    expansions = [expand_table(name, "imagenet", seeds=1) for name in names]
-    states = dict(zip(Graph(expansions).specs, ["done", "failed", "diverged"], strict=False))
-    graph = Graph(expansions, states)
-    check(names, make_plan(expansions, Remembered(graph), SCALE), graph)
+    table_specs = [expand_table(name, "imagenet", seeds=1) for name in names]
+    states = dict(zip(Graph(table_specs).specs, ["done", "failed", "diverged"], strict=False))
+    graph = Graph(table_specs, states)
+    check(names, make_plan(table_specs, Remembered(graph), SCALE), graph)
 
 
 @st.composite
@@ -318,7 +314,7 @@ def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
 
 def test_a_slower_loader_takes_more_hours(runs: RunsFolder) -> None:
     fast = plan_of(runs, "imagenet")
-    slow = make_plan(fast.expansions, runs, MachineSpeeds(fast.speeds.machine, loader_speed=0.5))
+    slow = make_plan(fast.table_specs, runs, MachineSpeeds(fast.speeds.machine, loader_speed=0.5))
     assert slow.runs[0].cost.loader_hours == 2 * fast.runs[0].cost.loader_hours > 0
 
 

@@ -100,8 +100,8 @@ def test_declared_crops_cost_as_much_as_built_in_ones() -> None:
 
 def test_the_notes_name_no_built_in_augmentation_of_a_transform() -> None:
     Path("mine.py").write_text(BUILDER)
-    (expansion,) = harness.Study("table5b", seeds=1, set=MINE).resolved.expansions
-    changed = {one.setting for cell in expansion.replicates for one in (*cell.replaced, *cell.converted)}
+    (table_spec,) = harness.Study("table5b", seeds=1, set=MINE).resolved.table_specs
+    changed = {one.setting for cell in table_spec.replicates for one in (*cell.replaced, *cell.converted)}
     assert {name for name in changed if name.startswith("data.views")} == {"data.views.transform.sha256"}
 
 
@@ -111,8 +111,8 @@ def test_a_job_keeps_the_transform_that_was_submitted(project: Path) -> None:
     folder = write_job(study.resolved, project / "home")
     Path("mine.py").unlink()
     with open_job(folder) as job:
-        (expansion,) = resolve_request(job.request, job.profile).expansions
-    assert list(expansion.runs()) == [key]
+        (table_spec,) = resolve_request(job.request, job.profile).table_specs
+    assert list(table_spec.runs()) == [key]
 
 
 @pytest.mark.parametrize(

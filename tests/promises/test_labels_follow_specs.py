@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
@@ -31,16 +31,16 @@ def write(name: str, **content: Any) -> str:
     return name
 
 
-def expand(*targets: str, **options: Any) -> ExpandedTable:
-    (table,) = Study(targets, seeds=1, **options).resolved.expansions
+def expand(*targets: str, **options: Any) -> TableSpec:
+    (table,) = Study(targets, seeds=1, **options).resolved.table_specs
     return table
 
 
-def read_specs(table: ExpandedTable) -> dict[str, PretrainSpec]:
+def read_specs(table: TableSpec) -> dict[str, PretrainSpec]:
     return {one.cell: one.pretraining for one in table.replicates if one.pretraining}
 
 
-def read_views(table: ExpandedTable, setting: str) -> dict[str, list[float]]:
+def read_views(table: TableSpec, setting: str) -> dict[str, list[float]]:
     """Return the value of an augmentation setting in each kind of view of each cell."""
     values = {}
     for cell, spec in read_specs(table).items():

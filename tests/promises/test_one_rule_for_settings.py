@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.find_files import profile_names
 from harness.core.errors import ConfigError
@@ -66,8 +66,8 @@ def in_own_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(own_checkout)
 
 
-def expand(*targets: str, **options: Any) -> ExpandedTable:
-    (table,) = Study(targets, seeds=1, **options).resolved.expansions
+def expand(*targets: str, **options: Any) -> TableSpec:
+    (table,) = Study(targets, seeds=1, **options).resolved.table_specs
     return table
 
 
@@ -107,7 +107,7 @@ def divide(values: Mapping[str, Any], places: Mapping[str, str], recipe: str, op
         return None
 
 
-def list_keys(table: ExpandedTable | None, with_baseline: bool) -> Any:
+def list_keys(table: TableSpec | None, with_baseline: bool) -> Any:
     return table and [one.keys for one in table.replicates if with_baseline or one.cell != UNTRAINED_CELL]
 
 
@@ -204,7 +204,7 @@ def test_a_table_of_the_paper_says_which_values_it_replaces(table: str, name: st
 def test_table_17_ablates_the_recipe_that_replaces_its_own() -> None:
     Path("t17.yaml").write_text(f"extends: table17\nrecipe: {write_recipe({'blur_prob': 0.5})}")
     study = Study("t17.yaml", seeds=1)
-    (table,) = study.resolved.expansions
+    (table,) = study.resolved.table_specs
     blur = {cell: used.get("data.views.first.blur_prob") for cell, used in table.cell_settings.items()}
     assert (blur["byol_remove_flip"], blur["byol_remove_blur"], blur["byol_crop_only"]) == (0.5, 0, 0)
     assert any(mentions(note, "blur_prob", "remove", "blur") for note in study.plan().notes)

@@ -104,9 +104,9 @@ def test_an_evaluation_keeps_the_interpolation_that_it_states(source: str) -> No
 
 def test_a_normalisation_for_a_whole_table_singles_out_no_row() -> None:
     study = harness.Study("table5b", seeds=1, set={"data.mean": list(MEAN), "data.std": list(STD)})
-    (expansion,) = study.resolved.expansions
-    assert "untrained" in expansion.cells
-    assert notable_replacements(expansion.replicates) == {}
+    (table_spec,) = study.resolved.table_specs
+    assert "untrained" in table_spec.cells
+    assert notable_replacements(table_spec.replicates) == {}
 
 
 def test_stating_the_usual_normalisation_gives_the_same_run() -> None:

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
 from harness.config.expansion.resolve import list_metric_names
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.reporting.statistics import CellNumber, Place
@@ -40,13 +40,13 @@ RESULTS = {
 }
 
 
-def readable(expansion: ExpandedTable) -> ExpandedTable:
+def readable(table_spec: TableSpec) -> TableSpec:
     """Replace the run keys by readable ones such as `byol.0`, so that expected outputs do not depend on hashes."""
     replicates = tuple(
         replace(m, encoder_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
-        for m in expansion.replicates
+        for m in table_spec.replicates
     )
-    return replace(expansion, replicates=replicates)
+    return replace(table_spec, replicates=replicates)
 
 
 def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
@@ -83,7 +83,7 @@ FATES = {
 
 
 @cache
-def expanded(table: str, profile: str, **chosen: Any) -> ExpandedTable:
+def table_spec_of(table: str, profile: str, **chosen: Any) -> TableSpec:
     return readable(expand_table(table, profile, **chosen))
 
 
@@ -128,11 +128,11 @@ def example() -> Callable[..., Table]:
         layout = layout_of(table)
         if table not in table_ids():
             return build_table(layout, None, Results(), profile)
-        expansion = expanded(table, profile)
+        table_spec = table_spec_of(table, profile)
         store = MemoryStore()
         names = list_metric_names()
-        for replicate in expansion.replicates:
-            fates = FATES[state][expansion.cells.index(replicate.cell) % len(FATES[state])]
+        for replicate in table_spec.replicates:
+            fates = FATES[state][table_spec.cells.index(replicate.cell) % len(FATES[state])]
             told = fates[replicate.seed % len(fates)]
             of = replicate.encoder_key
             to = replicate.evaluation_key
@@ -144,7 +144,7 @@ def example() -> Callable[..., Table]:
                 store.records[of] = make_record(of, told)
             elif told != "pending":
                 store.records |= {key: make_record(key, "done", results) for key in (of, to)}
-        return build_table(layout, expansion, store)
+        return build_table(layout, table_spec, store)
 
     return build
 
@@ -155,7 +155,7 @@ def table() -> Callable[..., Table]:
 
     @cache
     def build_once(profile: str, results: tuple[tuple[str, tuple[str, ...]], ...], **chosen: object) -> Table:
-        return build_table(layout_of("5b"), expanded("5b", profile, **chosen), filled(dict(results)))
+        return build_table(layout_of("5b"), table_spec_of("5b", profile, **chosen), filled(dict(results)))
 
     def build(profile: str = "imagenet", results: Mapping[str, tuple[str, ...]] = RESULTS, **chosen: object) -> Table:
         return build_once(profile, tuple(results.items()), **chosen)

@@ -41,7 +41,7 @@ def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> T
     """Return a table at the paper's scale in which SimCLR's cells have one series of scores, and the others another."""
     resolved = Study(name, profile="imagenet", **options).resolved
     results = GeneratedResults(
-        resolved.expansions, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
+        resolved.table_specs, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
     )
     return build_tables(resolved, results, PreparedDatasets())[name]
 

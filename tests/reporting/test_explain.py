@@ -16,8 +16,8 @@ from tests.support.messages import mentions
 
 def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")
-    expansion = expand_table("5b", "laptop", 2, "byol")
-    done = expansion.replicates[0]
+    table_spec = expand_table("5b", "laptop", 2, "byol")
+    done = table_spec.replicates[0]
     for key, kind, results in (
         (done.encoder_key, "pretrain", {"pretrain.loss": 0.5}),
         (done.evaluation_key, "linear", {"linear_imagenet.top1": 90.0}),
@@ -35,7 +35,7 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
             flags={"collapsed": False},
         )
         runs.write(record)
-    facts = explain_cell(expansion, "byol", Results(runs))
+    facts = explain_cell(table_spec, "byol", Results(runs))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )
@@ -47,22 +47,22 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
     assert first["runs"]["encoder"]["commit"] == "c0ffee"
     assert first["runs"]["encoder"]["flags"] == {"collapsed": False}
     unfinished = second["runs"]["encoder"]
-    assert unfinished["key"] == expansion.replicates[1].encoder_key
+    assert unfinished["key"] == table_spec.replicates[1].encoder_key
     assert "state" not in unfinished
     text = "\n".join([*format_results(facts), *format_details(facts)])
     title, finished, pending, *_ = text.splitlines()  # the numbers come first
     assert mentions(title, "table5b:byol", "laptop")
     assert mentions(finished, 0, done.evaluation_key, "linear_imagenet.top1", 90)
-    assert mentions(pending, 1, expansion.replicates[1].evaluation_key, "pending")
+    assert mentions(pending, 1, table_spec.replicates[1].evaluation_key, "pending")
     assert mentions(text, done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515")
 
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
-    expansion = expand_table("9", "laptop", 1, "supervised_50x1")
+    table_spec = expand_table("9", "laptop", 1, "supervised_50x1")
     store = MemoryStore()
-    (replicate,) = expansion.replicates
+    (replicate,) = table_spec.replicates
     store.records[replicate.encoder_key] = make_record(replicate.encoder_key, "done", {"pretrain.top1": 99.0}, {})
-    facts = explain_cell(expansion, "supervised_50x1", store)
+    facts = explain_cell(table_spec, "supervised_50x1", store)
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"
     assert list(seed["runs"]) == ["encoder"]

@@ -141,9 +141,9 @@ def test_powers_of_ten_are_typeset(page: Element) -> None:
 def test_the_loss_of_every_pretraining_run_is_stored(small: Page) -> None:
     """Check that the page has the loss of every pretraining, 2 / report, up to the last of its 100 reports."""
     curves = json.loads(read(small).one("script", id="data").text)["curves"]
-    (expansion,) = small.expansions
-    for cell in expansion.cells:
-        keys = {replicate.encoder_key for replicate in expansion.replicates if replicate.cell == cell}
+    (table_spec,) = small.table_specs
+    for cell in table_spec.cells:
+        keys = {replicate.encoder_key for replicate in table_spec.replicates if replicate.cell == cell}
         assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(filter(small.results.record, keys))
     (epochs_text,) = curves["epochs"]
     epochs = [float(epoch) for epoch in epochs_text.split()]
@@ -345,11 +345,11 @@ def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None
 def report_of(results: ResultsFile | InMemoryResults) -> Page:
     """Return a report of a table that shares one run with Table 5b, one of settings, Table 5b, and an unrelated one."""
     sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
-    expanded = {expansion.table: expansion for expansion in sample.expansions}
+    specs_by_table = {table_spec.table: table_spec for table_spec in sample.table_specs}
     tables = []
     for table in sample.tables:
-        expansion = expanded.get(table.layout.table)
-        tables.append(build_table(table.layout, expansion, results) if expansion else table)
+        table_spec = specs_by_table.get(table.layout.table)
+        tables.append(build_table(table.layout, table_spec, results) if table_spec else table)
     return replace(sample, tables=tuple(tables), results=results, run_progress={})
 
 
@@ -411,9 +411,9 @@ def test_custom_runs_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: 
     assert 'id="learning"' not in render_page(papers)
     assert mentions(read(papers).one("ul", **{"class": "running"}).text, "collapsed", "0.05", "9.0")
 
-    (expansion,) = papers.expansions
-    custom = {cell: CustomCell(cell, cell, cell, "", is_cheapest=True) for cell in expansion.cells[:4]}
-    sweep = replace(papers, expansions=(replace(expansion, custom_cells=custom),))
+    (table_spec,) = papers.table_specs
+    custom = {cell: CustomCell(cell, cell, cell, "", is_cheapest=True) for cell in table_spec.cells[:4]}
+    sweep = replace(papers, table_specs=(replace(table_spec, custom_cells=custom),))
     monkeypatch.setattr("harness.reporting.page.collect_curves", lambda *_: {"tables": {}})
     section = read(sweep).one("section", id="learning")
     rows = []
@@ -434,7 +434,7 @@ def test_terms_of_a_loss_get_curves(monkeypatch: pytest.MonkeyPatch) -> None:
         InMemoryResults, "curve", lambda _self, _key: [MetricPoint(0, step, metrics) for step in (1, 2)]
     )
     report = sample_report(tables=("5b",))
-    curves = collect_curves(report.tables, report.expansions, report.results)
+    curves = collect_curves(report.tables, report.table_specs, report.results)
     *usual, term = curves["titles"]
     assert usual == list(CURVE_TITLES.values())
     assert mentions(term, "variance")
@@ -443,6 +443,6 @@ def test_terms_of_a_loss_get_curves(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_method_keeps_its_colour_in_a_table_of_settings() -> None:
     report = sample_report(tables=("16",))
-    cells = collect_curves(report.tables, report.expansions, report.results)["cells"]
+    cells = collect_curves(report.tables, report.table_specs, report.results)["cells"]
     colours = {(cell.partition("_")[0], entry["colour"]) for cell, entry in cells.items()}
     assert colours == {("16:byol", choose_colour("BYOL")), ("16:simclr", choose_colour("SimCLR"))}

@@ -81,13 +81,13 @@ def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> N
     marked = set()
     for name in table_ids():
         layout = layout_of(name)
-        expansion = expand_table(name, "imagenet")
-        for replicate in expansion.replicates:
+        table_spec = expand_table(name, "imagenet")
+        for replicate in table_spec.replicates:
             key = replicate.evaluation_key
             results = {metric: one.mean for metric, one in layout.paper.get(replicate.cell, {}).items()}
             if key in store.records:
                 results |= store.records[key].results
             store.records[key] = make_record(key, "done", results)
-        table = build_table(layout, expansion, store)
+        table = build_table(layout, table_spec, store)
         marked |= {(name, number.cell) for number in table.numbers.values() if is_marked(number)}
     assert marked == {("19", "pred_sg_beta0"), ("21", "lambda_1.0")}, "0.3 in Table 5a is 5.5 in these two"

@@ -31,8 +31,8 @@ def notes_on_equal_cells(table: Table) -> list[str]:
 
 
 def test_rows_with_a_replaced_encoder_are_noted() -> None:
-    expansion = expand_table("9", "laptop")
-    table = build_table(read_table_layout("9"), expansion, MemoryStore())
+    table_spec = expand_table("9", "laptop")
+    table = build_table(read_table_layout("9"), table_spec, MemoryStore())
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
     assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.same_run_cells)
     lines = note_lines(table)
@@ -67,8 +67,8 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
 
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
-    expansion = expand_table("16", "laptop")
-    table = build_table(read_table_layout("16"), expansion, MemoryStore())
+    table_spec = expand_table("16", "laptop")
+    table = build_table(read_table_layout("16"), table_spec, MemoryStore())
     (line,) = notes_on_equal_cells(table)
     assert mentions(line, 128, 64, "BYOL", "SimCLR (repro)")
     across = replace(table, same_run_cells=[("byol_64", "simclr_64")], same_condition_cells=())

@@ -159,11 +159,11 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         ("linear_byol_voc2007", "transfer.map11", None),
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
     ):
-        expansion = expand_table("3", "imagenet", cell=cell)
+        table_spec = expand_table("3", "imagenet", cell=cell)
         store = MemoryStore()
-        subject = expansion.replicates[0].encoder_key
+        subject = table_spec.replicates[0].encoder_key
         store.records[subject] = make_record(subject, "diverged")
-        made = build_table(layout, expansion, store)
+        made = build_table(layout, table_spec, store)
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
         assert format_our_number(number).endswith("‡" if chance is None else "‡ ≠")

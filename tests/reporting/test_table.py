@@ -20,7 +20,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.reporting.explain import explain_cell
 from harness.reporting.formats.table_files import write_table
@@ -72,12 +72,12 @@ def _layout() -> TableLayout:
 
 
 @cache
-def _expansion(profile: str, cell: str | None = None) -> ExpandedTable:
+def _table_spec(profile: str, cell: str | None = None) -> TableSpec:
     return expand_table("5b", profile, None, cell)
 
 
-def _keys(expansion: ExpandedTable) -> list[str]:
-    return list(dict.fromkeys(key for m in expansion.replicates for key in (m.encoder_key, m.evaluation_key)))
+def _keys(table_spec: TableSpec) -> list[str]:
+    return list(dict.fromkeys(key for m in table_spec.replicates for key in (m.encoder_key, m.evaluation_key)))
 
 
 def _record(key: str, told: Told, started: float) -> Record:
@@ -109,19 +109,19 @@ def _fate(told: list[Told | None]) -> str:
     return "done" if told[0] is not None and told[0].state == "done" else "pending"
 
 
-def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Told | None]) -> None:
+def _check(number: CellNumber, table_spec: TableSpec, world: Mapping[str, Told | None]) -> None:
     """Check one number of a table, and its state, against the results of all seeds."""
     values = {}
     fates = []
     collapsed = 0
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         if replicate.cell != number.cell:
             continue
         evaluation = world.get(replicate.evaluation_key)
         subject = world.get(replicate.encoder_key)
         fate = _fate([evaluation, subject])
         if fate == "diverged":
-            values[replicate.seed] = CHANCE[expansion.profile]
+            values[replicate.seed] = CHANCE[table_spec.profile]
         elif fate == "done":
             assert evaluation is not None
             value = evaluation.results.get(number.metric)
@@ -151,8 +151,8 @@ def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Tol
     assert number.status == expected
 
 
-def _table(expansion: ExpandedTable, results: Results) -> Table:
-    return build_table(_layout(), expansion, results)
+def _table(table_spec: TableSpec, results: Results) -> Table:
+    return build_table(_layout(), table_spec, results)
 
 
 def _text(results: Mapping[str, float]) -> str:
@@ -160,13 +160,13 @@ def _text(results: Mapping[str, float]) -> str:
     return repr(sorted(results.items()))
 
 
-def _check_all(expansion: ExpandedTable, results: Results, world: Mapping[str, Told | None]) -> Table:
+def _check_all(table_spec: TableSpec, results: Results, world: Mapping[str, Told | None]) -> Table:
     """Build a table, check its numbers and the explanation of each cell, and return the table."""
-    table = _table(expansion, results)
+    table = _table(table_spec, results)
     for number in itertools.chain(table.numbers.values(), table.untrained.values()):
-        _check(number, expansion, world)
-    for cell in expansion.cells:
-        for seed in explain_cell(expansion, cell, results)["seeds"]:
+        _check(number, table_spec, world)
+    for cell in table_spec.cells:
+        for seed in explain_cell(table_spec, cell, results)["seeds"]:
             for run in seed["runs"].values():
                 told = world.get(run["key"])
                 assert run.get("state") == (told.state if told else None)
@@ -178,11 +178,11 @@ def _check_all(expansion: ExpandedTable, results: Results, world: Mapping[str, T
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data(), profile=st.sampled_from(["imagenet", "laptop"]))
 def test_a_table_shows_exactly_the_results_of_any_store(data: st.DataObject, profile: str) -> None:
-    expansion = _expansion(profile)
-    world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD)))
+    table_spec = _table_spec(profile)
+    world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(table_spec), TOLD)))
     wrong = Told("done", dict.fromkeys(METRICS, -1.0))
-    others = _keys(_expansion("cifar10")) + [f"{number:016x}" for number in range(5)]
-    table = _check_all(expansion, _read(dict.fromkeys(others, wrong) | world), world)
+    others = _keys(_table_spec("cifar10")) + [f"{number:016x}" for number in range(5)]
+    table = _check_all(table_spec, _read(dict.fromkeys(others, wrong) | world), world)
     assert all(value >= 0 or value in _values(world) for n in table.numbers.values() for value in n.values.values())
 
 
@@ -194,13 +194,13 @@ def _values(world: Mapping[str, Told | None]) -> set[float]:
 @settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data())
 def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -> None:
-    expansion = _expansion("imagenet")
-    live = _read(data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD))))
+    table_spec = _table_spec("imagenet")
+    live = _read(data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(table_spec), TOLD))))
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
-        write_results_file(folder / "results.json.gz", live, _keys(expansion), "c0ffee")
+        write_results_file(folder / "results.json.gz", live, _keys(table_spec), "c0ffee")
         for name, results in (("live", live), ("file", ResultsFile(folder / "results.json.gz"))):
-            write_table(_table(expansion, results), folder / name)
+            write_table(_table(table_spec, results), folder / name)
         assert _files(folder / "live") == _files(folder / "file")
 
 
@@ -211,12 +211,12 @@ def _files(folder: Path) -> dict[str, bytes]:
 
 
 def test_retired_and_deleted_runs_leave_the_table() -> None:
-    expansion = _expansion("imagenet")
+    table_spec = _table_spec("imagenet")
     good = Told("done", dict.fromkeys(METRICS, 50.0))
-    world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), good)
-    first, second, third = (replicate.evaluation_key for replicate in expansion.replicates[:3])
+    world: dict[str, Told | None] = dict.fromkeys(_keys(table_spec), good)
+    first, second, third = (replicate.evaluation_key for replicate in table_spec.replicates[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
-    _check_all(expansion, _read(world), world)
+    _check_all(table_spec, _read(world), world)
 
 
 @pytest.mark.slow
@@ -227,7 +227,7 @@ def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
     encoder = CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl"
     study = Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32})
     lines = study.run().lines
-    probe = study.resolved.expansions[0].replicates[0].evaluation_config
+    probe = study.resolved.table_specs[0].replicates[0].evaluation_config
     assert probe.cross_validates
     assert mentions("\n".join(lines), probe.title, probe.note)
     assert any(mentions(line, "few", 6, INTERVAL_NAME) for line in lines), "the number of test images"

@@ -97,7 +97,7 @@ def list_wrong_numbers(key: str, length: int) -> list[float]:
 
 
 def expand(**options: Any) -> Any:
-    return Study(RECIPE, **options).resolved.expansions[0].replicates[0]
+    return Study(RECIPE, **options).resolved.table_specs[0].replicates[0]
 
 
 def names_option_and_number(error: ConfigError, key: str, number: float) -> bool:

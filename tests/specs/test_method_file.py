@@ -179,7 +179,7 @@ def test_the_untrained_row_follows_the_recipe() -> None:
 def probes(method: str, profile: str, **options: Any) -> list[Any]:
     """Return the evaluations of an example method, of BYOL and, with a small profile, of the untrained encoder."""
     study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **options)
-    return [one.evaluation_config for one in study.resolved.expansions[0].replicates]
+    return [one.evaluation_config for one in study.resolved.table_specs[0].replicates]
 
 
 @pytest.mark.parametrize(
@@ -222,7 +222,7 @@ def test_user_evaluation_settings_override_the_method_probe() -> None:
 def test_the_multi_crop_examples_follow_their_releases() -> None:
     """Compare with DINO's command for ResNet-50 and LeJEPA's table of views, both in the README of the release."""
     study = Study(method=[EXAMPLE_METHODS["dino"], EXAMPLE_METHODS["lejepa"]], profile="imagenet", seeds=1)
-    dino, lejepa = (one.pretraining for one in study.resolved.expansions[0].replicates if one.pretraining)
+    dino, lejepa = (one.pretraining for one in study.resolved.table_specs[0].replicates if one.pretraining)
     assert (dino.optimizer.name, dino.optimizer.base_lr, dino.optimizer.weight_decay) == ("sgd", 0.03, 1e-4)
     assert [view.crop_scale for view, _ in dino.sized_views()] == 2 * [(0.14, 1)] + 8 * [(0.05, 0.14)]
     assert [(view.blur_prob, view.solarize_prob) for view, _ in lejepa.sized_views()] == 8 * [(0.5, 0.2)]

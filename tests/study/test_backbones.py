@@ -16,7 +16,7 @@ from safetensors.torch import load_file
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
@@ -51,7 +51,7 @@ def sweep_command(*settings: str) -> list[str]:
     return ["sweep", "byol_r50_300ep", *(word for setting in settings for word in ("--set", setting))]
 
 
-def expand(*settings: str, name: str = "mine", options: tuple[str, ...] = ()) -> ExpandedTable:
+def expand(*settings: str, name: str = "mine", options: tuple[str, ...] = ()) -> TableSpec:
     declare([*sweep_command(*settings), "--name", name, *options])
     return expand_table(name, "laptop")
 
@@ -135,8 +135,8 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
     """Check that the rows are named by their files, and are not compared with a network that none of them has."""
     write_python_encoder(Path("one.py"))
     write_python_encoder(Path("two.py"), PYTHON_ENCODER.replace("12", "16"))
-    expansion = expand(options=("--grid", "model.encoder=one.py,two.py"))
-    first, second = (expansion.row_names[cell] for cell in expansion.cells)
+    table_spec = expand(options=("--grid", "model.encoder=one.py,two.py"))
+    first, second = (table_spec.row_names[cell] for cell in table_spec.cells)
     assert mentions(first, "one")
     assert mentions(second, "two")
 

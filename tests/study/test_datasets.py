@@ -209,9 +209,9 @@ def test_one_missing_dataset_holds_back_only_its_cells(
     assert main(["run", "3", other_table, "--profile", "imagenet", "--seeds", "1"]) == 1
     expected = set()
     for table in ("3", other_table):
-        expansion = expand_table(table, "imagenet", seeds=1)
-        runs = expansion.runs()
-        for replicate in expansion.replicates:
+        table_spec = expand_table(table, "imagenet", seeds=1)
+        runs = table_spec.runs()
+        for replicate in table_spec.replicates:
             keys = [key for key in replicate.keys if key in runs]
             expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
     assert started == expected

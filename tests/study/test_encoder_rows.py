@@ -96,7 +96,7 @@ def _add_row(table: str, *encoders: str, **labels: str) -> str:
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
     resolved = Study(table, encoder="byol", profile="imagenet").resolved
-    (whole,), (chosen,) = resolved.expansions, resolved.requested
+    (whole,), (chosen,) = resolved.table_specs, resolved.requested
     assert len(chosen.cells) == CUSTOM_CELLS[table]
     assert not any(spec.is_pretraining for spec in chosen.runs().values())
     protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import torch
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.execution.method_check import find_unused_settings
 from harness.specs.method_analysis import CLASS_SETTINGS
@@ -53,14 +53,14 @@ def write_class(decorator: str = "", **lines: str) -> str:
     return path.name
 
 
-def expand(*methods: str, **options: Any) -> ExpandedTable:
-    (expansion,) = Study(method=list(methods), **options).resolved.expansions
-    return expansion
+def expand(*methods: str, **options: Any) -> TableSpec:
+    (table_spec,) = Study(method=list(methods), **options).resolved.table_specs
+    return table_spec
 
 
-def list_keys(expansion: ExpandedTable, row: str) -> list[str]:
+def list_keys(table_spec: TableSpec, row: str) -> list[str]:
     """Return the keys of the pretraining runs of a row."""
-    return [one.encoder_key for one in expansion.replicates if expansion.declared[one.cell].row == row]
+    return [one.encoder_key for one in table_spec.replicates if table_spec.declared[one.cell].row == row]
 
 
 def read_legend(study: Study) -> list[str]:
@@ -161,9 +161,9 @@ def test_a_recipe_may_describe_a_class_or_depend_on_overrides() -> None:
 
 def test_the_multiplier_of_a_recipe_file_keeps_the_key_of_a_class_without_a_predictor() -> None:
     Path("fast.yaml").write_text("extends: byol_r50_300ep\noptimizer: {predictor_lr_multiplier: 10}")
-    (expansion,) = Study("fast.yaml", method=["moco", "simsiam"]).resolved.expansions
-    assert list_keys(expansion, "moco") == list_keys(expand("moco"), "moco")
-    assert list_keys(expansion, "simsiam") != list_keys(expand("simsiam"), "simsiam")
+    (table_spec,) = Study("fast.yaml", method=["moco", "simsiam"]).resolved.table_specs
+    assert list_keys(table_spec, "moco") == list_keys(expand("moco"), "moco")
+    assert list_keys(table_spec, "simsiam") != list_keys(expand("simsiam"), "simsiam")
 
 
 @pytest.mark.parametrize("name", soak_except(["dino", "lejepa", "moco", "simsiam"], "moco"))

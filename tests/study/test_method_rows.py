@@ -67,7 +67,7 @@ def _select(table: str, *paths: str, profile: str = "imagenet") -> ResolvedStudy
 
 
 def _pretrainings(resolved: ResolvedStudy) -> dict[str, PretrainSpec]:
-    return {one.cell: one.pretraining for one in resolved.expansions[0].replicates if one.pretraining}
+    return {one.cell: one.pretraining for one in resolved.table_specs[0].replicates if one.pretraining}
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def _pretrainings(resolved: ResolvedStudy) -> dict[str, PretrainSpec]:
 def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int, mine: str) -> None:
     """Check training, evaluation and seeds against BYOL's cell, and that each cell has one place in the table."""
     resolved = Study(table, method=mine, profile="imagenet").resolved
-    (whole,), (chosen,) = resolved.expansions, resolved.requested
+    (whole,), (chosen,) = resolved.table_specs, resolved.requested
     assert len(chosen.cells) == cells
     of_byol = {(replicate.cell, replicate.seed): replicate for replicate in whole.replicates}
     for replicate in chosen.replicates:
@@ -141,7 +141,7 @@ def test_the_caption_tells_a_method_with_a_recipe_from_one_without(tmp_path: Pat
 def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
     """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
     resolved = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).resolved
-    (papers, own), layouts = resolved.expansions, resolved.layouts
+    (papers, own), layouts = resolved.table_specs, resolved.layouts
     before, after = (build_table(layouts[one.table], one, Results()) for one in (papers, own))
     assert {
         cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
@@ -160,10 +160,10 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
 def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_probe: bool) -> None:
     """Check that the note is always shown, and the probe only where it differs from BYOL's."""
     resolved = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
-    (expansion,) = resolved.expansions
+    (table_spec,) = resolved.table_specs
     (layout,) = resolved.layouts.values()
-    text = render_markdown(build_table(layout, expansion, Results()))
-    (own_note,) = {cell.method.note for cell in expansion.declared.values() if cell.method}
+    text = render_markdown(build_table(layout, table_spec, Results()))
+    (own_note,) = {cell.method.note for cell in table_spec.declared.values() if cell.method}
     (line,) = (line for line in text.splitlines() if own_note in line)
     assert mentions(line, 10, 100) == has_probe, "the range of the probe's learning rates"
     assert any(mentions(note, "MoCo", "BYOL") for note in layout.notes) != has_probe
@@ -283,7 +283,7 @@ def test_make_passes_methods_and_label() -> None:
 def test_only_a_small_profile_gives_moco_and_dino_batch_norm_in_their_heads(name: str, outputs: int) -> None:
     for profile, head_norm in (("laptop", True), ("imagenet", False)):
         study = Study(harness.experiment(method=EXAMPLES / f"{name}.py"), profile=profile, seeds=1)
-        spec = study.resolved.expansions[0].replicates[0].pretraining
+        spec = study.resolved.table_specs[0].replicates[0].pretraining
         assert (spec.objective.settings["head_norm"], spec.model.projector[-1]) == (head_norm, outputs)
 
 
@@ -291,4 +291,4 @@ def test_a_method_of_the_same_name_may_lack_settings_that_a_profile_scales(tmp_p
     path = tmp_path / "mine.py"
     path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
     study = Study(harness.experiment(method=path), seeds=1)
-    assert study.resolved.expansions[0].replicates[0].pretraining.objective.settings == {}
+    assert study.resolved.table_specs[0].replicates[0].pretraining.objective.settings == {}

@@ -62,7 +62,7 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> O
     found: Outcomes = {}
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        for replicate in plan.expansions[-1].replicates:
+        for replicate in plan.table_specs[-1].replicates:
             if spec := replicate.pretraining:
                 outcome = found[spec.optimizer.base_lr]
                 if isinstance(outcome, str):

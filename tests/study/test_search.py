@@ -38,7 +38,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
     found: list[tuple[str, int]] = []
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        latest = plan.expansions[-1]
+        latest = plan.table_specs[-1]
         replicates = [replicate for replicate in latest.replicates if replicate.cell != UNTRAINED_CELL]
         found.append((latest.name, len(replicates)))
         for replicate in replicates:
@@ -68,7 +68,7 @@ def scorers(
     }
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        latest = plan.expansions[-1]
+        latest = plan.table_specs[-1]
         missing = {run.key for run in plan.missing}
         for replicate in latest.replicates:
             if (spec := replicate.pretraining) and replicate.encoder_key in missing:
@@ -212,8 +212,8 @@ def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     """Check a method on which the searched setting has no effect."""
     study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr")
     (layout,) = study.resolved.layouts.values()
-    (expansion,) = study.resolved.requested
-    assert tuple(row["cell"] for row in layout.rows) == expansion.cells
+    (table_spec,) = study.resolved.requested
+    assert tuple(row["cell"] for row in layout.rows) == table_spec.cells
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 
 

@@ -119,9 +119,9 @@ def test_only_the_best_snapshot_shows_its_test_result(
     encoders: list[str], write: Callable[..., Record], capsys: Capture
 ) -> None:
     declare(["evaluate", *encoders, "--name", "epochs"])
-    expansion = expand_table("epochs", "laptop")
-    first, second, last = expansion.cells
-    assert len(expansion.encoders()) == 3
+    table_spec = expand_table("epochs", "laptop")
+    first, second, last = table_spec.cells
+    assert len(table_spec.encoders()) == 3
     finish(write, "epochs", {first: 56.7, second: 80.0})
     assert list_shown("epochs", TOP1) == [], "nothing has won yet"
     finish(write, "epochs", {last: 70.0})
@@ -130,7 +130,7 @@ def test_only_the_best_snapshot_shows_its_test_result(
         assert list_shown("epochs", VALID_TOP1, source) == [first, second, last]
         assert list_shown("epochs", TOP1, source) == [second]
     assert read_weights("epochs:best") == read_weights("mine:byol_r50_300ep@2")
-    assert TOP1 not in describe_view(expansion)
+    assert TOP1 not in describe_view(table_spec)
 
     capsys.readouterr()
     assert main(["report", "epochs"]) == main(["explain", f"epochs:{first}"]) == 0
@@ -164,7 +164,7 @@ def test_snapshots_compete_in_a_table_of_the_paper(write: Callable[..., Record])
 def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
     study.save(study.plan().plan)
-    (trials,) = study.resolved.expansions
+    (trials,) = study.resolved.table_specs
     finish(write, "epochs", dict.fromkeys(trials.cells, 50.0))
     first, second = expand_named("epochs.best").cells
     finish(write, "epochs.best", {first: 60.0, second: 70.0})

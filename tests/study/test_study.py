@@ -96,10 +96,10 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
     monkeypatch.setattr("harness.study.study.list_runs", listed)
 
     assert main([command, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
-    (expansion,) = listed.call_args.args[0]
-    assert (without_hashes(expansion.name), expansion.runs()) == (TARGETS[target], expected)
+    (table_spec,) = listed.call_args.args[0]
+    assert (without_hashes(table_spec.name), table_spec.runs()) == (TARGETS[target], expected)
     assert execute.called == (command in ("run", "smoke-test"))
-    assert set(saved_names()) == ({"saved", expansion.name} if command == "run" else {"saved"})
+    assert set(saved_names()) == ({"saved", table_spec.name} if command == "run" else {"saved"})
 
 
 @pytest.mark.slow

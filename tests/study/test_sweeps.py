@@ -172,8 +172,8 @@ def test_a_batch_size_override_keeps_a_smaller_bn_batch_size() -> None:
 def test_cells_that_differ_only_in_a_setting_without_effect_are_one(
     methods: list[str], grid: dict[str, list[Any]], cells: int
 ) -> None:
-    (expansion,) = Study(method=methods, grid=grid).resolved.expansions
-    keys = [one.encoder_key for one in expansion.replicates if one.pretraining]
+    (table_spec,) = Study(method=methods, grid=grid).resolved.table_specs
+    keys = [one.encoder_key for one in table_spec.replicates if one.pretraining]
     assert len(keys) == len(set(keys)) == cells
 
 
@@ -201,8 +201,8 @@ def test_a_changed_table_keeps_the_seeds_of_the_profile(options: dict[str, Any],
 
 def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Callable[..., Record]) -> None:
     declare(["sweep", "15a", "--grid", "schedule.epochs=2,4", "--name", "mine"])
-    (expansion,) = Study("mine").resolved.expansions
-    for place, replicate in enumerate(expansion.replicates):
+    (table_spec,) = Study("mine").resolved.table_specs
+    for place, replicate in enumerate(table_spec.replicates):
         if replicate.pretraining:
             write(replicate.encoder, "done")
             selection = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [place]}
@@ -219,8 +219,8 @@ def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Call
     ],
 )
 def test_a_setting_may_need_the_values_of_the_grid(recipe: str, fixed: dict[str, Any], grid: dict[str, Any]) -> None:
-    (expansion,) = Study(recipe, set=fixed, grid=grid).resolved.expansions
-    assert [one.pretraining is None for one in expansion.replicates] == [False, False, True]
+    (table_spec,) = Study(recipe, set=fixed, grid=grid).resolved.table_specs
+    assert [one.pretraining is None for one in table_spec.replicates] == [False, False, True]
 
 
 def test_predictor_output_width_follows_a_projector_override() -> None:
@@ -232,7 +232,7 @@ def test_predictor_output_width_follows_a_projector_override() -> None:
 def test_a_sweep_has_no_winner_until_every_cell_has_a_score() -> None:
     """Check that an early leader is not declared the winner, which would show its test result."""
     declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.2", "--name", "unfinished"])
-    expansion = expand_table("unfinished", "laptop")
-    first, second = expansion.group_cells_by_row()[0]
-    assert find_winners(expansion, {first: 90.0}) == {}
-    assert set(find_winners(expansion, {first: 90.0, second: 91.0}).values()) == {second}
+    table_spec = expand_table("unfinished", "laptop")
+    first, second = table_spec.group_cells_by_row()[0]
+    assert find_winners(table_spec, {first: 90.0}) == {}
+    assert set(find_winners(table_spec, {first: 90.0, second: 91.0}).values()) == {second}

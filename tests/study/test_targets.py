@@ -40,10 +40,10 @@ def test_tables_or_no_target_selects_everything(names: list[str]) -> None:
 
 
 def test_a_figure_runs_only_its_own_cells() -> None:
-    (expansion,) = Study(["figureraft4"]).resolved.requested
-    assert expansion.table == "raft1"
-    assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
-    assert {replicate.cell for replicate in expansion.replicates} == set(expansion.cells)
+    (table_spec,) = Study(["figureraft4"]).resolved.requested
+    assert table_spec.table == "raft1"
+    assert set(table_spec.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
+    assert {replicate.cell for replicate in table_spec.replicates} == set(table_spec.cells)
 
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:

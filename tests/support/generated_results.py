@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import DirectionCounts
@@ -33,15 +33,15 @@ class GeneratedResults(MemoryStore):
 
     def __init__(
         self,
-        expansions: Iterable[ExpandedTable],
+        table_specs: Iterable[TableSpec],
         state: StateRule = always_done,
         number: Callable[..., float] = generated_score,
     ) -> None:
         super().__init__()
         self._curves: dict[str, list[MetricPoint]] = {}
-        for expansion in expansions:
-            metrics = {metric for numbers in _layout(expansion.table).paper.values() for metric in numbers}
-            for replicate in expansion.replicates:
+        for table_spec in table_specs:
+            metrics = {metric for numbers in _layout(table_spec.table).paper.values() for metric in numbers}
+            for replicate in table_spec.replicates:
                 run_state = state(replicate.cell, replicate.seed)
                 results = {metric: number(replicate.cell, metric, replicate.seed) for metric in metrics}
                 for key in (replicate.encoder_key, replicate.evaluation_key):

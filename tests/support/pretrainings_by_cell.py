@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.specs.pretraining import PretrainSpec
 
 
-def pretrainings_by_cell(expansion: ExpandedTable) -> dict[str, PretrainSpec]:
+def pretrainings_by_cell(table_spec: TableSpec) -> dict[str, PretrainSpec]:
     """Return the pretraining run with seed 0 of each cell that has one."""
-    return {m.cell: m.encoder for m in expansion.replicates if m.seed == 0 and isinstance(m.encoder, PretrainSpec)}
+    return {m.cell: m.encoder for m in table_spec.replicates if m.seed == 0 and isinstance(m.encoder, PretrainSpec)}

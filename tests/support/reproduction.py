@@ -18,14 +18,14 @@ class Reproduction(GeneratedResultsWithRecords):
     """The results of all runs of a study; `means` replaces published numbers, by cells such as `5b:byol`."""
 
     def __init__(self, resolved: ResolvedStudy, means: Mapping[str, float] | None = None) -> None:
-        super().__init__(resolved.expansions)
+        super().__init__(resolved.table_specs)
         self._fill_unpublished(resolved)
         draw = Random(0)
         measured: dict[str, dict[str, float]] = {}  # by key, because tables share runs
-        for expansion in resolved.expansions:
-            for replicate in expansion.replicates:
-                published = resolved.layouts[expansion.table].paper.get(replicate.cell, {})
-                replaced = (means or {}).get(f"{expansion.table}:{replicate.cell}")
+        for table_spec in resolved.table_specs:
+            for replicate in table_spec.replicates:
+                published = resolved.layouts[table_spec.table].paper.get(replicate.cell, {})
+                replaced = (means or {}).get(f"{table_spec.table}:{replicate.cell}")
                 for metric, number in published.items():
                     is_percent = get_metric(metric).unit == "percent"
                     noise = SEED_NOISE if is_percent else SEED_NOISE * abs(number.mean) / 100
@@ -41,9 +41,9 @@ class Reproduction(GeneratedResultsWithRecords):
 
     def _fill_unpublished(self, resolved: ResolvedStudy) -> None:
         """Give a score to the cells of which the papers only draw a point, or say nothing."""
-        for expansion in resolved.expansions:
-            metrics = resolved.layouts[expansion.table].metrics
-            for replicate in expansion.replicates:
+        for table_spec in resolved.table_specs:
+            metrics = resolved.layouts[table_spec.table].metrics
+            for replicate in table_spec.replicates:
                 scores = {metric: generated_score(replicate.cell, metric, replicate.seed) for metric in metrics}
                 self._store(replicate.evaluation_key, scores, collapsed=False)
 

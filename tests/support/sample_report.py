@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import CellReplicate
 from harness.config.expansion.resolve import list_metric_names
+from harness.config.expansion.table_spec import CellReplicate
 from harness.config.experiment.definition import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
 from harness.reporting.page import Page
@@ -55,22 +55,22 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
     """Build a report of these tables, or of all tables that have a layout."""
     results = InMemoryResults()
     built = []
-    expansions = []
+    table_specs = []
     for name in tables or table_layout_ids():
         if name not in table_ids():
             built.append(build_table(read_table_layout(name), None, Results(), profile))
             continue
         layout = read_table_layout(name)
-        expansion = expand_table(name, profile)
-        for replicate in expansion.replicates:
-            _add_cell_records(results, replicate, layout, expansion.cells.index(replicate.cell))
-        built.append(build_table(layout, expansion, results))
-        expansions.append(expansion)
+        table_spec = expand_table(name, profile)
+        for replicate in table_spec.replicates:
+            _add_cell_records(results, replicate, layout, table_spec.cells.index(replicate.cell))
+        built.append(build_table(layout, table_spec, results))
+        table_specs.append(table_spec)
     running = [key for key, record in results.records.items() if record.state == "running"]
     fields: dict[str, Any] = {
         "profile": profile,
         "tables": tuple(built),
-        "expansions": tuple(expansions),
+        "table_specs": tuple(table_specs),
         "results": results,
         "run_progress": {key: 0.25 + place / (2 * len(running)) for place, key in enumerate(running)},
     }

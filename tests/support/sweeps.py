@@ -11,7 +11,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
 from harness.study.search import recall_experiment
@@ -42,15 +42,15 @@ def find_file(folder: Path, stem: str, ending: str) -> Path:
     return file
 
 
-def expand_named(name: str) -> ExpandedTable:
+def expand_named(name: str) -> TableSpec:
     """Return the runs of a saved experiment, or of the final table of a search, with the laptop profile."""
     return expand_experiment(recall_experiment(name, "laptop"), "laptop")
 
 
 def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
     """Record results for all runs of the given cells; the test result of a cell is its validation score plus 1."""
-    expansion = expand_named(sweep)
-    for replicate in expansion.replicates:
+    table_spec = expand_named(sweep)
+    for replicate in table_spec.replicates:
         if replicate.cell in validation:
             score = validation[replicate.cell] + replicate.seed
             chosen = {"metric": replicate.validation_metric, "candidates": ["a", "b"], "chosen": "b"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.saving import save_experiment
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value
@@ -28,16 +28,16 @@ def write_run(
         runs.metric_log(key).append(update, {f"{spec.kind}.loss": 1 / (update + 2)})
 
 
-def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seeds: int = 1) -> ExpandedTable:
+def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seeds: int = 1) -> TableSpec:
     """Save the sweep `rates` in HARNESS_HOME, and return its trained cells.
 
     The validation result of a finished run is 100 times its learning rate plus its seed, and its test result is 1 less.
     """
     study = Study("byol_r50_300ep", grid={"optimizer.base_lr": list(rates)}, seeds=seeds, name="rates")
-    (expansion,) = study.resolved.expansions
-    save_experiment(expansion.experiment, expansion)
-    add_to_index(study.site.home, expansion)
-    trained = expansion.with_cells([replicate.cell for replicate in expansion.replicates if replicate.pretraining])
+    (table_spec,) = study.resolved.table_specs
+    save_experiment(table_spec.experiment, table_spec)
+    add_to_index(study.site.home, table_spec)
+    trained = table_spec.with_cells([replicate.cell for replicate in table_spec.replicates if replicate.pretraining])
     if not finished:
         return trained
     for replicate in trained.replicates:

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.core.files import pid_namespace_id
@@ -40,7 +40,7 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     runs: RunsFolder,
     tmp_path: Path,
     write: Callable[..., Record],
-    two_cells: ExpandedTable,
+    two_cells: TableSpec,
     forbid: Callable[[Path], None],
 ) -> None:
     theirs, mine = (write(replicate.encoder, "done").key for replicate in two_cells.replicates[:2])
@@ -194,7 +194,7 @@ def test_files_that_are_in_use_are_kept(
 
 
 def test_retiring_an_encoder_retires_its_evaluations(
-    runs: RunsFolder, two_cells: ExpandedTable, write: Callable[..., Record]
+    runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
 ) -> None:
     for replicate in two_cells.replicates[:2]:
         write(replicate.encoder, "done")
@@ -212,7 +212,7 @@ def test_retiring_an_encoder_retires_its_evaluations(
 
 @pytest.mark.parametrize("order", [1, -1], ids=["before", "after"])
 def test_an_evaluation_that_was_retired_alone_does_not_return_with_its_encoder(
-    order: int, runs: RunsFolder, two_cells: ExpandedTable, write: Callable[..., Record]
+    order: int, runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
 ) -> None:
     replicate = two_cells.replicates[0]
     encoder = write(replicate.encoder, "done").key

@@ -90,8 +90,8 @@ def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
 
 
 def create_experiment(mlflow: Mlflow, table: str) -> None:
-    expansion = expand_table(table, "laptop", seeds=1)
-    mlflow.sync_experiment(expansion, expansion, Results(), pytest.fail)
+    table_spec = expand_table(table, "laptop", seeds=1)
+    mlflow.sync_experiment(table_spec, table_spec, Results(), pytest.fail)
 
 
 @pytest.mark.slow

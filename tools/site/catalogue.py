@@ -50,13 +50,13 @@ def compose_catalogue() -> str:
     rows = []
     with tempfile.TemporaryDirectory() as empty:
         for table in table_ids():
-            expansion = expand_table(table, "imagenet")
-            runs = make_plan([expansion], RunsFolder(Path(empty)), speeds).runs
+            table_spec = expand_table(table, "imagenet")
+            runs = make_plan([table_spec], RunsFolder(Path(empty)), speeds).runs
             all_runs.update({run.key: run for run in runs})
             datasets = ", ".join(dict.fromkeys(run.dataset for run in runs))
             hours = format_range(total_device_hours(runs))
             question = read_table(table).display.question
-            rows.append(f"| `make table{table}` | {question} | {datasets} | {len(expansion.seeds)} | {hours} |")
+            rows.append(f"| `make table{table}` | {question} | {datasets} | {len(table_spec.seeds)} | {hours} |")
 
     lines = [INTRODUCTION.format(total=format_range(total_device_hours(all_runs.values()))), *rows, FIGURES_HEAD]
     for name, figure in FIGURES.items():

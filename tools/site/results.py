@@ -79,7 +79,7 @@ def describe_figure(drawing: Drawing) -> Iterator[str]:
 def draw_figures(study: Study, report: Report) -> list[Drawing]:
     results = ResultsFile(CHECKOUT / RESULTS)
     resolved = study.resolved
-    drawings = [draw_paper_figure(one, report.tables, resolved.expansions, results) for one in resolved.figures]
+    drawings = [draw_paper_figure(one, report.tables, resolved.table_specs, results) for one in resolved.figures]
     return list(filter(None, drawings))
 
 

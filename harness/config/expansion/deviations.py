@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from harness.config.expansion.expanded_table import ReplacedSetting
 from harness.config.expansion.resolve import ENCODER_IMAGE_SIZE, ResolvedCell, ResolvedRun, Resolver
+from harness.config.expansion.table_spec import ReplacedSetting
 from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.definition import Experiment
 from harness.config.find_files import is_in_our_files

@@ -8,9 +8,9 @@ from functools import partial
 from typing import NamedTuple
 
 from harness.config.expansion.deviations import compare_with_paper
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
 from harness.config.expansion.no_effect import check_effects, refuse_ineffective_grids
 from harness.config.expansion.resolve import Resolver
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.config.experiment.cells import (
     UNTRAINED_CELL,
     DeclaredCell,
@@ -35,7 +35,7 @@ from harness.specs.run_key import run_key
 
 def expand_experiment(
     experiment: Experiment, profile: str, cell: str | None = None, also: Collection[int] = ()
-) -> ExpandedTable:
+) -> TableSpec:
     """Return the runs of an experiment, or of one `cell`, with a profile. `also` lists additional seeds."""
     stops_early = experiment.search is not None and experiment.search.stop_early
     experiment = experiment.as_sweep()
@@ -74,7 +74,7 @@ def expand_experiment(
     note = profile_file.notes.get(experiment.table, "") if experiment.is_packaged else ""
     if experiment.values == "recipe":
         note = "The profile does not affect these runs."
-    return ExpandedTable(
+    return TableSpec(
         experiment=experiment,
         profile=profile,
         seeds=seeds,
@@ -93,7 +93,7 @@ def expand_experiment(
 
 def expand_table(
     table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
-) -> ExpandedTable:
+) -> TableSpec:
     """Look up a built-in table or a saved experiment by name, and return its runs."""
     experiment = replace(find_experiment(table), seed_count=seeds)
     return expand_experiment(experiment.with_setup(profile), profile, cell, also)

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness.config.expansion.expanded_table import ExpandedTable, describe_training, describe_unapplied_settings
+from harness.config.expansion.table_spec import TableSpec, describe_training, describe_unapplied_settings
 from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.labels import title_dataset, title_row
 from harness.config.find_files import is_file_name
@@ -18,29 +18,29 @@ from harness.core.text import escape_controls, join_words, pluralize
 _LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
 
 
-def list_scale_notices(expansion: ExpandedTable) -> list[str]:
+def list_scale_notices(table_spec: TableSpec) -> list[str]:
     notices = [
-        *_describe_unscaled(expansion),
-        *_describe_overruled(expansion),
-        *_describe_changed_views(expansion),
-        *describe_unapplied_settings(expansion, in_users_words=True),
-        *_describe_merged_cells(expansion),
-        *_describe_dropped_crops(expansion),
-        *describe_unequal_lengths(expansion),
+        *_describe_unscaled(table_spec),
+        *_describe_overruled(table_spec),
+        *_describe_changed_views(table_spec),
+        *describe_unapplied_settings(table_spec, in_users_words=True),
+        *_describe_merged_cells(table_spec),
+        *_describe_dropped_crops(table_spec),
+        *describe_unequal_lengths(table_spec),
     ]
     return [escape_controls(notice) for notice in dict.fromkeys(notices)]
 
 
-def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
-    for replicate in expansion.replicates:
+def _describe_unscaled(table_spec: TableSpec) -> Iterator[str]:
+    for replicate in table_spec.replicates:
         spec = replicate.pretraining
-        if spec is None or replicate.cell not in expansion.unscaled_cells:
+        if spec is None or replicate.cell not in table_spec.unscaled_cells:
             continue
-        cell = expansion.declared[replicate.cell]
+        cell = table_spec.declared[replicate.cell]
         file = Path(cell.recipe).name
         length = describe_training([spec], [replicate])
         yield (
-            f"The {expansion.profile} profile does not scale down {file}, which does not extend a built-in recipe: "
+            f"The {table_spec.profile} profile does not scale down {file}, which does not extend a built-in recipe: "
             f"it trains {spec.model.encoder} at {spec.data.image_size} px for {length}. "
             "Built-in evaluations are still scaled down."
         )
@@ -49,19 +49,19 @@ def _describe_unscaled(expansion: ExpandedTable) -> Iterator[str]:
             yield f"{file} overrides {join_words(replaced)} in the recipe of {cell.method.name}."
 
 
-def _describe_overruled(expansion: ExpandedTable) -> Iterator[str]:
-    settings_by_row = {cell.label: list(cell.overruled) for cell in expansion.custom_cells.values()}
-    for cell in expansion.declared.values():
-        if expansion.experiment.table and cell.name not in expansion.custom_cells:
+def _describe_overruled(table_spec: TableSpec) -> Iterator[str]:
+    settings_by_row = {cell.label: list(cell.overruled) for cell in table_spec.custom_cells.values()}
+    for cell in table_spec.declared.values():
+        if table_spec.experiment.table and cell.name not in table_spec.custom_cells:
             settings_by_row.setdefault(Path(cell.recipe).name, []).extend(cell.overruled)
     for row, settings in settings_by_row.items():
         if settings:
             yield f"The table overrides {join_words(dict.fromkeys(settings))} in the recipe of {row}."
 
 
-def _describe_changed_views(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_changed_views(table_spec: TableSpec) -> Iterator[str]:
     """Say where a single value replaces a value in the user's views file."""
-    for cell in expansion.declared.values():
+    for cell in table_spec.declared.values():
         named = cell.asked.get(VIEWS)
         if not (named and is_file_name(named.value)):
             continue
@@ -71,11 +71,11 @@ def _describe_changed_views(expansion: ExpandedTable) -> Iterator[str]:
                 yield f"{used.where} overrides {name.rpartition('.')[2]} in {one.where}."
 
 
-def _describe_merged_cells(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_merged_cells(table_spec: TableSpec) -> Iterator[str]:
     """Warn if an override replaces the only values in which some cells differ."""
     cells_by_run = defaultdict[str, list[DeclaredCell]](list)
-    for replicate in expansion.replicates:
-        cells_by_run[replicate.evaluation_key].append(expansion.declared[replicate.cell])
+    for replicate in table_spec.replicates:
+        cells_by_run[replicate.evaluation_key].append(table_spec.declared[replicate.cell])
     for first, *others in cells_by_run.values():
         for setting in first.overrides:
             declared = [cell.changes.get(setting) for cell in (first, *others)]
@@ -84,10 +84,10 @@ def _describe_merged_cells(expansion: ExpandedTable) -> Iterator[str]:
                 yield f"Warning: overriding {setting} makes the cells {names} identical."
 
 
-def _describe_dropped_crops(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_dropped_crops(table_spec: TableSpec) -> Iterator[str]:
     """Warn if a multi-crop method gets augmentations that have only two views."""
-    for replicate in expansion.replicates:
-        cell = expansion.declared[replicate.cell]
+    for replicate in table_spec.replicates:
+        cell = table_spec.declared[replicate.cell]
         spec = replicate.pretraining
         if not (spec and cell.method and VIEWS in cell.overrides):
             continue
@@ -99,14 +99,14 @@ def _describe_dropped_crops(expansion: ExpandedTable) -> Iterator[str]:
             yield f"Warning: with augmentations={chosen}, {cell.method.name} trains without its local crops."
 
 
-def describe_unequal_lengths(expansion: ExpandedTable) -> list[str]:
+def describe_unequal_lengths(table_spec: TableSpec) -> list[str]:
     """Return a warning if the recipes of compared rows have different epochs or datasets."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if experiment.table and not any(is_file_name(cell.recipe or cell.method) for cell in experiment.cells):
         return []  # the paper sets the training length of its rows, and custom rows use BYOL's
     lengths: dict[str, str] = {}
-    for replicate in expansion.replicates:
-        cell = expansion.declared[replicate.cell]
+    for replicate in table_spec.replicates:
+        cell = table_spec.declared[replicate.cell]
         spec = replicate.pretraining
         if spec is None or any(setting in cell.changes for setting in _LENGTH_SETTINGS):
             continue

@@ -33,7 +33,7 @@ def name_experiment(plan: Plan) -> str:
     """Return a name that is new, even if several jobs start the same command in the same second."""
     missing = {run.key for run in plan.missing}
     # the plan that repeats a search's best trials also contains the finished search
-    names = [table.name for table in plan.expansions if not missing.isdisjoint(table.runs())]
+    names = [table.name for table in plan.table_specs if not missing.isdisjoint(table.runs())]
     subject = names[0] if len(names) == 1 else "tables"
     prefix = _to_name(f"{subject}_{plan.profile}")
     return f"{prefix}_{time.strftime('%Y-%m-%d_%H-%M-%S')}_{secrets.token_hex(3)}"

@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.text import join_words, pluralize
 from harness.reporting.figures.colours import GREY
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
@@ -29,11 +29,11 @@ MAX_NAMES = 4  # the most cells that a note names
 
 @matplotlib.style.context(STYLE)
 def draw_paper_figure(
-    figure: PaperFigure, tables: Mapping[str, Table], expansions: Iterable[ExpandedTable], results: Results
+    figure: PaperFigure, tables: Mapping[str, Table], table_specs: Iterable[TableSpec], results: Results
 ) -> Drawing | None:
     """Draw one of the papers' figures from the available results; return None if there are none."""
     picture = make_figure(*figure.size)
-    plot = Plotter(dict(zip(figure.cells, figure.table_ids(), strict=True)), tables, expansions, results)
+    plot = Plotter(dict(zip(figure.cells, figure.table_ids(), strict=True)), tables, table_specs, results)
     figure.draw(picture, plot)
     points = _join_panels(picture, plot.plotted)
     drawn = points.dropna(subset="y")
@@ -94,7 +94,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
     facts = list(dict.fromkeys(table.scale_note for table in tables if table.scale_note))
     if len(facts) > 1:  # describe the runs of several tables together
         runs = [
-            run for table, cells in figure.cells.items() for run in plot.expansions[table].with_cells(cells).replicates
+            run for table, cells in figure.cells.items() for run in plot.table_specs[table].with_cells(cells).replicates
         ]
         facts = [scale] if (scale := describe_scale(runs)) else facts
     if any(table.in_float16 for table in tables):
@@ -108,7 +108,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
         caption += f". Our setup: {', '.join(facts)}."
     forms = set(ours["form"][ours["low"] < ours["high"]])
     if "points" in forms:
-        is_std = plot.expansions[first].experiment.display.plus_minus == "std"
+        is_std = plot.table_specs[first].experiment.display.plus_minus == "std"
         caption += f" Error bars show ± {'one standard deviation' if is_std else 'half the range'}."
     if "curve" in forms:
         caption += " Bands show the range over seeds."

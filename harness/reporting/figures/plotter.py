@@ -13,7 +13,7 @@ import pandas as pd
 from matplotlib.axes import Axes
 from matplotlib.patches import Wedge
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.custom_rows import CUSTOM_PREFIX
 from harness.reporting.figures.colours import choose_colour
 from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
@@ -39,11 +39,11 @@ class Plotter:
     """
 
     def __init__(
-        self, ids: Mapping[str, str], tables: Mapping[str, Table], expansions: Iterable[ExpandedTable], results: Results
+        self, ids: Mapping[str, str], tables: Mapping[str, Table], table_specs: Iterable[TableSpec], results: Results
     ) -> None:
-        by_id = {expansion.table: expansion for expansion in expansions}
+        by_id = {table_spec.table: table_spec for table_spec in table_specs}
         self.tables = {table: tables[name] for table, name in ids.items()}
-        self.expansions = {table: by_id[name] for table, name in ids.items()}
+        self.table_specs = {table: by_id[name] for table, name in ids.items()}
         self.styles: dict[str, dict[str, Any]] = {}
         self.plotted: dict[Axes, list[pd.DataFrame]] = {}
         self._results = results
@@ -57,10 +57,10 @@ class Plotter:
     def list_custom_rows(self, table: str) -> dict[str, str]:
         """Map the label of each custom method or encoder to the prefix that replaces `byol` in its cell ids."""
         labels = self.tables[table].layout.custom_rows
-        return {labels[name]: CUSTOM_PREFIX + cell.row for name, cell in self.expansions[table].custom_cells.items()}
+        return {labels[name]: CUSTOM_PREFIX + cell.row for name, cell in self.table_specs[table].custom_cells.items()}
 
     def read_setting(self, table: str, cell: str, setting: str) -> Any:
-        return self.expansions[table].cell_settings[cell][setting]
+        return self.table_specs[table].cell_settings[cell][setting]
 
     def points(
         self,
@@ -176,7 +176,7 @@ class Plotter:
     def _locate(self, table: str, cell: str, metric: str) -> dict[str, Any]:
         layout = self.tables[table].layout
         row, _ = layout.locate_cells()[cell]
-        return {"row": layout.row_name(row), "table": self.expansions[table].table, "cell": cell, "metric": metric}
+        return {"row": layout.row_name(row), "table": self.table_specs[table].table, "cell": cell, "metric": metric}
 
     def _read_published(self, table: str, cell: str, metric: str) -> dict[str, Any]:
         printed = self.tables[table].layout.paper.get(cell, {}).get(metric)
@@ -193,18 +193,18 @@ class Plotter:
 
     def _read_curves(self, table: str, cell: str, metric: str) -> pd.DataFrame:
         """Return the finite values of a metric, with a row for each epoch and a column for each run."""
-        expansion = self.expansions[table].with_cells([cell])
+        table_spec = self.table_specs[table].with_cells([cell])
         if (table, cell) not in self._curves:
-            self._curves[table, cell] = tabulate_curves(expansion, self._results)
+            self._curves[table, cell] = tabulate_curves(table_spec, self._results)
         curves = self._curves[table, cell]
         rows = curves[curves["metric"] == metric].drop_duplicates(["seed", "update"], keep="last")
         finite = rows[rows["value"].abs() < math.inf]
-        keys = {replicate.seed: replicate.encoder_key for replicate in expansion.replicates}
+        keys = {replicate.seed: replicate.encoder_key for replicate in table_spec.replicates}
         return finite.pivot(index="epoch", columns="seed", values="value").rename(columns=keys)
 
     def _read_directions(self, table: str, cell: str) -> dict[str, Sequence[int]]:
         """Return the images in each sector by epoch, if the first seed's pretraining run is done and not outdated."""
-        first = self.expansions[table].with_cells([cell]).replicates[0]
+        first = self.table_specs[table].with_cells([cell]).replicates[0]
         record = self._results.record(first.encoder_key)
         spec = first.pretraining
         if spec is None or record is None or self._results.state(record.key) != "done":
@@ -215,7 +215,7 @@ class Plotter:
 
     def _describe_training(self, table: str, cell: str, metric: str, has_values: bool) -> dict[str, Any]:
         """Return the run keys, status and marks of the pretraining runs behind a curve."""
-        keys = self.expansions[table].with_cells([cell]).encoders()
+        keys = self.table_specs[table].with_cells([cell]).encoders()
         finished = self._results.finished(keys)
         if len(finished) == len(keys):
             status = "complete" if has_values else "not reported"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness.config.expansion.expand import declared_cell_ids
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
 from harness.config.experiment.definition import Experiment, find_base
@@ -29,23 +29,23 @@ from harness.specs.method_file import MethodFile
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 
 
-def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
+def adapt_papers_layout(table_spec: TableSpec) -> TableLayout | None:
     """Return the layout of the paper's table with what an experiment adds and changes; None if it does not fit."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     base = find_base(experiment)
     if base is None or experiment.varied:
         return None
     layout = read_table_layout(base.table)
-    placed = {*declared_cell_ids(base.table), *expansion.custom_cells, UNTRAINED_CELL}
-    added = [cell for cell in expansion.cells if cell not in placed]
+    placed = {*declared_cell_ids(base.table), *table_spec.custom_cells, UNTRAINED_CELL}
+    added = [cell for cell in table_spec.cells if cell not in placed]
     if added and layout.groups:  # an added cell belongs to no column group
         return None
 
-    layout = replace(layout, rows=_label_rows(layout, expansion, added))
-    if layout.shows_collapse and UNTRAINED_CELL in expansion.cells:
-        layout = _add_evidence_of_collapse(layout, expansion)
-    if expansion.custom_cells:
-        layout = _add_custom_rows(layout, expansion)
+    layout = replace(layout, rows=_label_rows(layout, table_spec, added))
+    if layout.shows_collapse and UNTRAINED_CELL in table_spec.cells:
+        layout = _add_evidence_of_collapse(layout, table_spec)
+    if table_spec.custom_cells:
+        layout = _add_custom_rows(layout, table_spec)
     if changes := describe_changes(experiment):
         note = f"Changed from the paper's table: {changes}. The paper's numbers do not include this change."
         caption = f"{layout.caption.removesuffix('.')}, changed to {changes}"
@@ -53,13 +53,13 @@ def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
     return layout
 
 
-def add_paper_names(expansion: ExpandedTable) -> ExpandedTable:
+def add_paper_names(table_spec: TableSpec) -> TableSpec:
     """Attach the cell names of the paper's table that the experiment is based on."""
-    table = expansion.experiment.table
+    table = table_spec.experiment.table
     if not table:
-        return expansion
+        return table_spec
     names = read_table_layout(table).cell_names()
-    return replace(expansion, paper_names={UNTRAINED_CELL: UNTRAINED_TITLE} | names)
+    return replace(table_spec, paper_names={UNTRAINED_CELL: UNTRAINED_TITLE} | names)
 
 
 def describe_changes(experiment: Experiment) -> str:
@@ -75,10 +75,10 @@ def describe_changes(experiment: Experiment) -> str:
     return describe_values(values)
 
 
-def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[str]) -> tuple[TableRow, ...]:
+def _label_rows(layout: TableLayout, table_spec: TableSpec, added: Sequence[str]) -> tuple[TableRow, ...]:
     """Return the paper's rows and one for each added cell, with the user's labels in the first column."""
-    labels = {cell: cell.replace("_", " ") for cell in added} | expansion.experiment.display.labels
-    for custom in expansion.custom_cells.values():  # such a row may be named like one of the paper
+    labels = {cell: cell.replace("_", " ") for cell in added} | table_spec.experiment.display.labels
+    for custom in table_spec.custom_cells.values():  # such a row may be named like one of the paper
         labels.pop(custom.row, None)
 
     rows = [*layout.rows, *(TableRow(cell=cell) for cell in added)]
@@ -89,9 +89,9 @@ def _label_rows(layout: TableLayout, expansion: ExpandedTable, added: Sequence[s
     return tuple(rows)
 
 
-def _add_evidence_of_collapse(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+def _add_evidence_of_collapse(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return a layout with a column for the output standard deviation, and a row for the untrained encoder."""
-    untrained: TableRow = {"cell": UNTRAINED_CELL, layout.first_column: expansion.name_all_cells()[UNTRAINED_CELL]}
+    untrained: TableRow = {"cell": UNTRAINED_CELL, layout.first_column: table_spec.name_all_cells()[UNTRAINED_CELL]}
     return replace(
         layout,
         rows=(*layout.rows, untrained),
@@ -130,12 +130,12 @@ class _CustomRow:
         return self.replicate.pretraining is not None and not find_own_encoder(self.recipe)
 
 
-def _add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+def _add_custom_rows(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return the paper's layout with the experiment's methods and encoders.
 
     A custom row goes at the end of BYOL's block of rows. A custom column group follows the paper's groups.
     """
-    customs = _list_custom_rows(layout, expansion)
+    customs = _list_custom_rows(layout, table_spec)
     rows = list(layout.rows)
     groups = dict(layout.groups)
     for custom in customs:
@@ -149,7 +149,7 @@ def _add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayo
 
     labels = {custom.name: custom.label for custom in customs}
     subjects = [f"{custom.label} with its own recipe" if custom.recipe else custom.label for custom in customs]
-    same = "the same for" if expansion.experiment.methods else "the same evaluation of"
+    same = "the same for" if table_spec.experiment.methods else "the same evaluation of"
     return replace(
         layout,
         title=f"{layout.title} with {join_words(labels.values())}",
@@ -157,12 +157,12 @@ def _add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayo
         rows=tuple(rows),
         groups=groups,
         notes=(*_describe_custom_rows(layout, customs), *layout.notes),
-        custom_rows={name: labels[cell.row] for name, cell in expansion.custom_cells.items()},
+        custom_rows={name: labels[cell.row] for name, cell in table_spec.custom_cells.items()},
     )
 
 
-def _list_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> list[_CustomRow]:
-    by_row = {cell.row: cell for cell in expansion.custom_cells.values()}
+def _list_custom_rows(layout: TableLayout, table_spec: TableSpec) -> list[_CustomRow]:
+    by_row = {cell.row: cell for cell in table_spec.custom_cells.values()}
     all_labels = [
         *(group.title for group in layout.groups.values()),
         *(row.get(layout.custom_row.name_in) for row in layout.rows),
@@ -170,8 +170,8 @@ def _list_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> list[_Cu
     ]
     customs = []
     for name, cell in by_row.items():
-        own_cells = {cell_id: other for cell_id, other in expansion.custom_cells.items() if other.row == name}
-        replicate = expansion.with_cells(own_cells).replicates[0]
+        own_cells = {cell_id: other for cell_id, other in table_spec.custom_cells.items() if other.row == name}
+        replicate = table_spec.with_cells(own_cells).replicates[0]
         custom = _CustomRow(
             name=name,
             label=_label_custom_row(cell, is_ambiguous=all_labels.count(cell.label) > 1),

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS, SUPERVISED_SCORES
 
 
-def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+def add_metrics(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return the layout with the additional columns; raise ConfigError for a metric that no run can log."""
-    added = expansion.experiment.display.metrics
+    added = table_spec.experiment.display.metrics
     if not added:
         return layout
-    _check_names(expansion)
+    _check_names(table_spec)
 
     def extend(metrics: Iterable[str]) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*metrics, *added)))
@@ -29,26 +29,26 @@ def add_metrics(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
     if not any(group.metrics for group in layout.groups.values()):
         return replace(layout, metrics=extend(layout.metrics))
     groups = dict(layout.groups)
-    for name in _list_distinct_groups(layout, expansion):
+    for name in _list_distinct_groups(layout, table_spec):
         groups[name] = replace(groups[name], metrics=extend(layout.group_metrics(name)))
     return replace(layout, groups=groups)
 
 
-def _check_names(expansion: ExpandedTable) -> None:
-    experiment = expansion.experiment
-    if not any(one.pretraining for one in expansion.replicates):
+def _check_names(table_spec: TableSpec) -> None:
+    experiment = table_spec.experiment
+    if not any(one.pretraining for one in table_spec.replicates):
         raise experiment.error("metrics", "no row pretrains; list them in the experiment that trains the encoders")
     known = [metric.name for metric in PRETRAINING_METRICS]
-    has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in expansion.replicates)
+    has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in table_spec.replicates)
     for name in experiment.display.metrics:
         may_be_custom = has_custom_method and name.startswith(PRETRAIN_METRIC_PREFIX)
         if name not in known and not may_be_custom:
             raise experiment.error("metrics", unknown_name_message(name, known, "pretraining metric"))
 
 
-def _list_distinct_groups(layout: TableLayout, expansion: ExpandedTable) -> list[str]:
+def _list_distinct_groups(layout: TableLayout, table_spec: TableSpec) -> list[str]:
     """Return the column groups, but only the last of several groups that evaluate the same encoders."""
-    encoders = {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
+    encoders = {replicate.cell: replicate.encoder_key for replicate in table_spec.replicates}
     group_by_encoders = {}
     for group in layout.groups:
         cells = [cells_by_group(row).get(group, "") for row in layout.rows]

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable, describe_training
+from harness.config.expansion.table_spec import CellReplicate, TableSpec, describe_training
 from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.experiment.definition import Experiment, read_table
 from harness.config.experiment.encoders import WEIGHTS, read_description
@@ -81,21 +81,21 @@ _USUALLY_EQUAL = {"schedule.bn_batch_size": "schedule.batch_size", "evaluate.dat
 _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
-def build_layout(expansion: ExpandedTable) -> TableLayout:
+def build_layout(table_spec: TableSpec) -> TableLayout:
     """Return the layout of an experiment's table; raise ConfigError for an unknown name in labels or published."""
-    experiment = expansion.experiment
-    if experiment.display.matrix and not _find_matrix_axis(expansion):
+    experiment = table_spec.experiment
+    if experiment.display.matrix and not _find_matrix_axis(table_spec):
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
-    _check_rivals_can_compete(expansion)
-    layout = adapt_papers_layout(expansion) or _derive_layout(add_paper_names(expansion))
-    layout = add_metrics(layout, expansion)
-    _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, expansion))
+    _check_rivals_can_compete(table_spec)
+    layout = adapt_papers_layout(table_spec) or _derive_layout(add_paper_names(table_spec))
+    layout = add_metrics(layout, table_spec)
+    _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, table_spec))
     _check_names(
-        experiment, "published", experiment.display.published, {cell.row for cell in expansion.declared.values()}
+        experiment, "published", experiment.display.published, {cell.row for cell in table_spec.declared.values()}
     )
 
     published = {}
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         if numbers := _read_published(experiment, replicate):
             published[replicate.cell] = numbers
     sources = [layout.source, experiment.display.source] if published else [layout.source]
@@ -114,28 +114,28 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         source="; ".join(filter(None, sources)),
         legend=(
             *layout.legend,
-            *_describe_method_differences(expansion),
-            *_describe_varied_probes(expansion),
-            *_describe_snapshots(expansion),
-            *_describe_extra_seeds(layout, expansion),
+            *_describe_method_differences(table_spec),
+            *_describe_varied_probes(table_spec),
+            *_describe_snapshots(table_spec),
+            *_describe_extra_seeds(layout, table_spec),
             *experiment.display.legend,
         ),
         notes=(*layout.notes, *experiment.display.notes),
     )
 
 
-def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
+def rank_rows(layout: TableLayout, table_spec: TableSpec, frame: pd.DataFrame) -> TableLayout:
     """Add the winners to a layout, and sort the trials of a search by validation score."""
-    layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(expansion, frame))))
+    layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(table_spec, frame))))
     if not layout.validation_metric:
         return layout
-    scores = score_cells(expansion, frame)
-    winners = find_winners(expansion, scores)
-    edges = describe_edges(expansion, winners)
+    scores = score_cells(table_spec, frame)
+    winners = find_winners(table_spec, scores)
+    edges = describe_edges(table_spec, winners)
     layout = replace(layout, winners=winners, notes=(*layout.notes, *edges))
     if layout.validation_metric in layout.metrics:  # otherwise the table selects nothing, and only macros use winners
         layout = replace(layout, range_warnings=tuple(edges))
-    if not _shows_trials(expansion.experiment):
+    if not _shows_trials(table_spec.experiment):
         return layout
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in layout.rows))
 
@@ -164,15 +164,15 @@ def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
     return (*texts, *map(lower_heading, texts))
 
 
-def _list_labelled_names(layout: TableLayout, expansion: ExpandedTable) -> list[str]:
+def _list_labelled_names(layout: TableLayout, table_spec: TableSpec) -> list[str]:
     """Return every name that accepts a label: columns, settings, metrics, string values, cells and rows."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     names = [*layout.columns, *layout.axes, *experiment.varied, *experiment.set]
     names += [column.metric for column in layout.number_columns()]
-    for cell in expansion.declared.values():
+    for cell in table_spec.declared.values():
         names += [str(value_to_label(value)) for value in cell.combination.values() if isinstance(value, str)]
-    names += expansion.cells
-    names += [cell.row for cell in expansion.declared.values()]
+    names += table_spec.cells
+    names += [cell.row for cell in table_spec.declared.values()]
     names += [short_name(name) for name in (*experiment.methods, *experiment.encoders, *experiment.evaluations)]
     names.append(UNTRAINED_CELL)
     return list(dict.fromkeys(names))
@@ -184,14 +184,14 @@ def _check_names(experiment: Experiment, section: str, names: Iterable[str], kno
             raise experiment.error(f"{section}.{name}", unknown_name_message(name, known, "name"))
 
 
-def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_method_differences(table_spec: TableSpec) -> Iterator[str]:
     """Yield a line with the settings, besides objective and grid, in which compared methods differ."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if experiment.cells:  # explicitly listed cells already show what they change
         return
     settings_by_row = {}
-    for replicate in expansion.replicates:
-        row = expansion.declared[replicate.cell].row
+    for replicate in table_spec.replicates:
+        row = table_spec.declared[replicate.cell].row
         if replicate.pretraining and row not in settings_by_row:
             settings_by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
 
@@ -206,35 +206,35 @@ def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
         yield f"The methods also differ in {_join_titles(experiment, sorted(differing))}."
 
 
-def _describe_varied_probes(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_varied_probes(table_spec: TableSpec) -> Iterator[str]:
     """Yield a legend line if the sweep varies the evaluation, since the untrained encoder is not swept."""
-    varied = [setting for setting in expansion.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
-    if varied and any(map(is_before_training, expansion.cells)):
-        yield f"The untrained encoder uses only the default {_join_titles(expansion.experiment, varied)}."
+    varied = [setting for setting in table_spec.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
+    if varied and any(map(is_before_training, table_spec.cells)):
+        yield f"The untrained encoder uses only the default {_join_titles(table_spec.experiment, varied)}."
 
 
-def _check_rivals_can_compete(expansion: ExpandedTable) -> None:
+def _check_rivals_can_compete(table_spec: TableSpec) -> None:
     """Raise ConfigError if the experiment would choose among cells that have no validation score."""
-    experiment = expansion.experiment
-    rivals = set().union(*expansion.group_rivals())
+    experiment = table_spec.experiment
+    rivals = set().union(*table_spec.group_rivals())
     if _shows_trials(experiment):
-        require_validation_scores(expansion, rivals, "the best trial", "use another evaluation")
+        require_validation_scores(table_spec, rivals, "the best trial", "use another evaluation")
     elif experiment.display.test != "all":
-        require_validation_scores(expansion, rivals, "the best row", "show every test result with --test all")
+        require_validation_scores(table_spec, rivals, "the best row", "show every test result with --test all")
     if experiment.display.baseline == BEST_CELL:
-        require_validation_scores(expansion, list_rivals(expansion)[BEST_CELL], "the baseline", "name a cell")
+        require_validation_scores(table_spec, list_rivals(table_spec)[BEST_CELL], "the baseline", "name a cell")
 
 
-def _describe_snapshots(expansion: ExpandedTable) -> Iterator[str]:
-    if expansion.snapshot_groups and expansion.experiment.display.test == "chosen":
+def _describe_snapshots(table_spec: TableSpec) -> Iterator[str]:
+    if table_spec.snapshot_groups and table_spec.experiment.display.test == "chosen":
         yield "The snapshots of one pretraining run count as one method."
 
 
-def _describe_extra_seeds(layout: TableLayout, expansion: ExpandedTable) -> Iterator[str]:
+def _describe_extra_seeds(layout: TableLayout, table_spec: TableSpec) -> Iterator[str]:
     """Yield which cells have several seeds, if a results file has more seeds for some cells than for others."""
     shown = layout.locate_cells()
-    counts = Counter(one.cell for one in expansion.replicates if one.cell in shown)
-    if all(count == len(expansion.seeds[: expansion.declared[cell].seeds]) for cell, count in counts.items()):
+    counts = Counter(one.cell for one in table_spec.replicates if one.cell in shown)
+    if all(count == len(table_spec.seeds[: table_spec.declared[cell].seeds]) for cell, count in counts.items()):
         return
     for seeds in sorted(set(counts.values()))[1:]:
         names = layout.short_names([cell for cell, count in counts.items() if count == seeds])
@@ -244,37 +244,39 @@ def _describe_extra_seeds(layout: TableLayout, expansion: ExpandedTable) -> Iter
 # Tables of custom experiments
 
 
-def _derive_layout(expansion: ExpandedTable) -> TableLayout:
+def _derive_layout(table_spec: TableSpec) -> TableLayout:
     """Return a layout with the cells in the order that the user gave, labelled by the values that they use."""
-    experiment = expansion.experiment
-    names = expansion.name_all_cells()
-    columns = _choose_label_columns(expansion)
-    cells = _list_cells(expansion)
-    untrained = [cell for cell in expansion.cells if is_before_training(cell) and not expansion.declared[cell].repeats]
+    experiment = table_spec.experiment
+    names = table_spec.name_all_cells()
+    columns = _choose_label_columns(table_spec)
+    cells = _list_cells(table_spec)
+    untrained = [
+        cell for cell in table_spec.cells if is_before_training(cell) and not table_spec.declared[cell].repeats
+    ]
     first_column, *_ = columns
     untrained_rows: list[TableRow] = [{"cell": cell, first_column: names[cell]} for cell in untrained]
 
-    replicates = [one for one in expansion.replicates if not expansion.declared[one.cell].repeats]
-    metrics_by_cell = {replicate.cell: _choose_metrics(expansion, replicate) for replicate in replicates}
+    replicates = [one for one in table_spec.replicates if not table_spec.declared[one.cell].repeats]
+    metrics_by_cell = {replicate.cell: _choose_metrics(table_spec, replicate) for replicate in replicates}
     metrics = tuple(dict.fromkeys(chain.from_iterable(metrics_by_cell.values())))
-    validated = {one.validation_metric for one in replicates if _can_win(expansion, one)}
+    validated = {one.validation_metric for one in replicates if _can_win(table_spec, one)}
 
-    axes = _list_axes(expansion)
+    axes = _list_axes(table_spec)
     unvaried = [cell.name for cell in cells if axes and not cell.trial]
     points = []
     for cell in cells:
-        points += _repeat_for_dropped_values(expansion, cell) if cell.trial else [_label_cell(expansion, cell)]
+        points += _repeat_for_dropped_values(table_spec, cell) if cell.trial else [_label_cell(table_spec, cell)]
     kind = "Sweep" if axes else "Experiment"
     if _shows_trials(experiment):
         kind = "Trials of"
-    paper, source = _find_released_numbers(expansion)
+    paper, source = _find_released_numbers(table_spec)
     layout = TableLayout(
         table=experiment.id,
         title=f"{kind} {experiment.name}",
-        caption=_write_caption(expansion),
+        caption=_write_caption(table_spec),
         metrics=metrics,
         columns=columns,
-        rows=(*(_label_cell(expansion, cell) for cell in cells), *untrained_rows),
+        rows=(*(_label_cell(table_spec, cell) for cell in cells), *untrained_rows),
         paper=paper,
         source=source,
         bold=BoldRule(within=GROUP_KEY if _shows_trials(experiment) else None),
@@ -286,60 +288,60 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         validation_metric=validated.pop() if len(validated) == 1 else "",
     )
     if experiment.display.matrix:
-        layout = _arrange_matrix(layout, expansion, untrained)
+        layout = _arrange_matrix(layout, table_spec, untrained)
     if len(experiment.evaluations) > 1:
-        layout = _add_evaluations(layout, expansion)
+        layout = _add_evaluations(layout, table_spec)
     return replace(layout, metric_titles=_title_test_metrics(layout, experiment))
 
 
-def _list_cells(expansion: ExpandedTable) -> list[DeclaredCell]:
+def _list_cells(table_spec: TableSpec) -> list[DeclaredCell]:
     """Return the cells with the first evaluation, row by row, except for the untrained encoder."""
-    cells = [expansion.declared[cell] for cell in expansion.row_values if not expansion.declared[cell].repeats]
-    return sorted(cells, key=lambda cell: expansion.rows.index(cell.row))
+    cells = [table_spec.declared[cell] for cell in table_spec.row_values if not table_spec.declared[cell].repeats]
+    return sorted(cells, key=lambda cell: table_spec.rows.index(cell.row))
 
 
-def _label_cell(expansion: ExpandedTable, cell: DeclaredCell) -> TableRow:
-    row: TableRow = {"cell": cell.name, **expansion.row_values[cell.name]}
-    if _shows_trials(expansion.experiment):
+def _label_cell(table_spec: TableSpec, cell: DeclaredCell) -> TableRow:
+    row: TableRow = {"cell": cell.name, **table_spec.row_values[cell.name]}
+    if _shows_trials(table_spec.experiment):
         row[TRIAL_COLUMN] = cell.trial or None
-        row[GROUP_KEY] = cell.row if len(expansion.group_cells_by_row()) > 1 else None
+        row[GROUP_KEY] = cell.row if len(table_spec.group_cells_by_row()) > 1 else None
     return row
 
 
-def _repeat_for_dropped_values(expansion: ExpandedTable, cell: DeclaredCell) -> list[TableRow]:
+def _repeat_for_dropped_values(table_spec: TableSpec, cell: DeclaredCell) -> list[TableRow]:
     """Repeat a cell's labels for each value of the swept settings that do not affect the cell."""
-    own = _label_cell(expansion, cell)
-    dropped = set(expansion.experiment.varied) - cell.combination.keys()
-    if not dropped or _shows_trials(expansion.experiment):
+    own = _label_cell(table_spec, cell)
+    dropped = set(table_spec.experiment.varied) - cell.combination.keys()
+    if not dropped or _shows_trials(table_spec.experiment):
         return [own]
     rows = []
-    for other in _list_cells(expansion):
-        row = own | {setting: expansion.row_values[other.name][setting] for setting in dropped}
+    for other in _list_cells(table_spec):
+        row = own | {setting: table_spec.row_values[other.name][setting] for setting in dropped}
         if dropped <= other.combination.keys() and row not in rows:
             rows.append(row)
     return rows or [own]
 
 
-def _find_matrix_axis(expansion: ExpandedTable) -> str:
+def _find_matrix_axis(table_spec: TableSpec) -> str:
     """Return the axis that forms the columns of a matrix; empty if the experiment has only one dimension."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if _shows_trials(experiment) or experiment.row_combinations:
         return ""
-    settings = [axis for axis in _list_axes(expansion) if axis != METHOD_COLUMN]
+    settings = [axis for axis in _list_axes(table_spec) if axis != METHOD_COLUMN]
     if len(settings) > 1 and experiment.grid:
         return list(experiment.grid)[-1]
-    return METHOD_COLUMN if settings and len(expansion.rows) > 1 else ""
+    return METHOD_COLUMN if settings and len(table_spec.rows) > 1 else ""
 
 
-def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Sequence[str]) -> TableLayout:
+def _arrange_matrix(layout: TableLayout, table_spec: TableSpec, untrained: Sequence[str]) -> TableLayout:
     """Arrange the cells like Tables 16 and 22. A cell is repeated wherever the settings lead to the same runs."""
-    across = _find_matrix_axis(expansion)
-    heading = expansion.experiment.display.labels.get(across, layout.columns[across])
+    across = _find_matrix_axis(table_spec)
+    heading = table_spec.experiment.display.labels.get(across, layout.columns[across])
     columns = {name: title for name, title in layout.columns.items() if name != across}
     cells_by_labels = defaultdict[tuple[Any, ...], dict[str, str]](dict)
     groups = {}
-    for cell in _list_cells(expansion):
-        for row in _repeat_for_dropped_values(expansion, cell):
+    for cell in _list_cells(table_spec):
+        for row in _repeat_for_dropped_values(table_spec, cell):
             group = str(row[across])
             title = f"{heading} = {group}"
             if across == METHOD_COLUMN:
@@ -356,20 +358,20 @@ def _arrange_matrix(layout: TableLayout, expansion: ExpandedTable, untrained: Se
     return replace(layout, columns=columns, rows=tuple(rows), groups=groups, bold=BoldRule(across_groups=True))
 
 
-def _add_evaluations(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+def _add_evaluations(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return a layout whose columns of numbers are repeated for each evaluation."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     replicates = defaultdict[str, dict[str, CellReplicate]](dict)  # by evaluation, then by main cell
-    for replicate in expansion.replicates:
-        cell = expansion.declared[replicate.cell]
+    for replicate in table_spec.replicates:
+        cell = table_spec.declared[replicate.cell]
         evaluation = cell.evaluation_name if cell.repeats else experiment.evaluations[0]
         replicates[evaluation][cell.main_cell] = replicate
 
     groups = {}
     cells_of_rows: list[dict[str, str]] = [{} for _ in layout.rows]
     for evaluation, own in replicates.items():
-        metrics = dict.fromkeys(chain.from_iterable(_choose_metrics(expansion, one) for one in own.values()))
-        heading = title_evaluation(experiment, evaluation, expansion.evaluations)
+        metrics = dict.fromkeys(chain.from_iterable(_choose_metrics(table_spec, one) for one in own.values()))
+        heading = title_evaluation(experiment, evaluation, table_spec.evaluations)
         for name, column in (layout.groups or {NO_GROUP: ColumnGroup(title="")}).items():
             group = f"{short_name(evaluation)} {name}".strip()
             title = ", ".join(filter(None, (heading, column.title)))
@@ -400,10 +402,10 @@ def _has_chosen_values(experiment: Experiment) -> bool:
     return counts == {1} and not (experiment.grid or experiment.paired)
 
 
-def _choose_label_columns(expansion: ExpandedTable) -> dict[str, str]:
+def _choose_label_columns(table_spec: TableSpec) -> dict[str, str]:
     """Return the headings of the columns with labels, of which there is at least one."""
-    experiment = expansion.experiment
-    cells = _list_cells(expansion)
+    experiment = table_spec.experiment
+    cells = _list_cells(table_spec)
     columns = {}
     if _shows_trials(experiment):
         columns[TRIAL_COLUMN] = "Trial"
@@ -414,20 +416,20 @@ def _choose_label_columns(expansion: ExpandedTable) -> dict[str, str]:
     return columns | title_settings(experiment, experiment.varied)
 
 
-def _list_axes(expansion: ExpandedTable) -> tuple[str, ...]:
+def _list_axes(table_spec: TableSpec) -> tuple[str, ...]:
     """Return the settings that vary independently of each other; paired settings are represented by the first."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     if _shows_trials(experiment):
         return experiment.varied
     axes = (*experiment.grid, *list(experiment.paired)[:1])
-    if axes and len(expansion.group_cells_by_row()) > 1:
+    if axes and len(table_spec.group_cells_by_row()) > 1:
         return (METHOD_COLUMN, *axes)
     return axes
 
 
-def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple[str, ...]:
+def _choose_metrics(table_spec: TableSpec, replicate: CellReplicate) -> tuple[str, ...]:
     """Return the metrics that a cell shows."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     tested = replicate.test_metric
     if not tested:
         is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
@@ -436,28 +438,28 @@ def _choose_metrics(expansion: ExpandedTable, replicate: CellReplicate) -> tuple
     validated = replicate.validation_metric
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
-    compares_evaluations = len(experiment.evaluations) > 1 and not expansion.has_rivals
-    if not _can_win(expansion, replicate) or experiment.display.test == "all" or compares_evaluations:
+    compares_evaluations = len(experiment.evaluations) > 1 and not table_spec.has_rivals
+    if not _can_win(table_spec, replicate) or experiment.display.test == "all" or compares_evaluations:
         return tuple(dict.fromkeys((tested, *_read_published(experiment, replicate))))
     return (validated, tested)
 
 
-def _can_win(expansion: ExpandedTable, replicate: CellReplicate) -> bool:
+def _can_win(table_spec: TableSpec, replicate: CellReplicate) -> bool:
     """Return whether a cell competes by validation score. Listed cells and the winners of a search do not."""
-    if expansion.snapshot_groups:
+    if table_spec.snapshot_groups:
         return bool(replicate.validation_metric)
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     is_listed = bool(experiment.cells) and not experiment.varied
     return bool(replicate.validation_metric) and not (is_listed or _has_chosen_values(experiment))
 
 
-def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+def _find_released_numbers(table_spec: TableSpec) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
-    if not expansion.experiment.has_protocol:
+    if not table_spec.experiment.has_protocol:
         return {}, ""
     paper = {}
     sources = []
-    for cell in expansion.declared.values():
+    for cell in table_spec.declared.values():
         if not cell.imported or cell.changes or cell.overrides:
             continue
         file = read_description(cell.imported).source.get("file", "")
@@ -474,28 +476,28 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
 # Captions of custom experiments
 
 
-def _write_caption(expansion: ExpandedTable) -> str:
+def _write_caption(table_spec: TableSpec) -> str:
     """Return what is compared, followed by the training and the evaluation."""
-    experiment = expansion.experiment
-    replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
+    experiment = table_spec.experiment
+    replicates = [one for one in table_spec.replicates if not is_before_training(one.cell)]
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     evaluations = _name_evaluations(replicates)
     if pretrainings:
-        setup = [_describe_encoders(expansion, pretrainings), describe_training(pretrainings, replicates), evaluations]
+        setup = [_describe_encoders(table_spec, pretrainings), describe_training(pretrainings, replicates), evaluations]
     else:
         datasets = dict.fromkeys(title_dataset(replicate.evaluation.data.dataset) for replicate in replicates)
         setup = [f"{evaluations} on {join_words(datasets)}"]
-    if fixed := _describe_fixed_settings(expansion):
+    if fixed := _describe_fixed_settings(table_spec):
         setup.append(fixed)
-    if adapted := _list_adapted_settings(expansion):
+    if adapted := _list_adapted_settings(table_spec):
         setup.append(f"{_join_titles(experiment, adapted)} adapted to the number of steps")
-    return f"{_describe_topic(expansion)} ({', '.join(setup)})"
+    return f"{_describe_topic(table_spec)} ({', '.join(setup)})"
 
 
-def _describe_topic(expansion: ExpandedTable) -> str:
+def _describe_topic(table_spec: TableSpec) -> str:
     """Return what an experiment compares, such as `Effect of τ base on BYOL, compared with SimCLR`."""
-    experiment = expansion.experiment
-    cells = _list_cells(expansion)
+    experiment = table_spec.experiment
+    cells = _list_cells(table_spec)
     titles = {cell.row: "pretrained encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
     main_cells = [cell for cell in cells if cell.trial] or cells[:1]
     main = dict.fromkeys(titles[cell.row] for cell in main_cells)
@@ -529,40 +531,40 @@ def _name_evaluations(replicates: Sequence[CellReplicate]) -> str:
     return join_words(dict.fromkeys(titles))
 
 
-def _describe_encoders(expansion: ExpandedTable, pretrainings: Sequence[PretrainSpec]) -> str:
+def _describe_encoders(table_spec: TableSpec, pretrainings: Sequence[PretrainSpec]) -> str:
     """Return the networks and image sizes that are really trained, which a profile may have replaced."""
     encoders = []
     for spec in pretrainings:
         model = spec.model
         encoders.append(f"{model.encoder} x{model.width}" if model.width > 1 else model.encoder)
     text = join_words(dict.fromkeys(encoders))
-    starts = {expansion.declared[one.cell].asked.get(WEIGHTS) for one in expansion.replicates if one.pretraining}
+    starts = {table_spec.declared[one.cell].asked.get(WEIGHTS) for one in table_spec.replicates if one.pretraining}
     if len(starts) == 1 and (weights := starts.pop()) and weights.value:
         text += f" continued from {read_description(str(weights.value)).title}"
     sizes = sorted({spec.data.image_size for spec in pretrainings})
     return f"{text} at {join_words(sizes)} px"
 
 
-def _describe_fixed_settings(expansion: ExpandedTable) -> str:
+def _describe_fixed_settings(table_spec: TableSpec) -> str:
     """Describe the overrides that apply to all cells and that the rest of the caption does not mention."""
-    experiment = expansion.experiment
+    experiment = table_spec.experiment
     fixed = replace_bfloat16(experiment.set, experiment.precision)
     repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unstated = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
-    unused = set(fixed).intersection(*(cell.unapplied for cell in _list_cells(expansion)))  # by a search's winners
+    unused = set(fixed).intersection(*(cell.unapplied for cell in _list_cells(table_spec)))  # by a search's winners
     unstated = [name for name in unstated if name not in unused]
     titles = title_settings(experiment, unstated)
     return describe_values({title: value_to_label(fixed[name]) for name, title in titles.items()})
 
 
-def _list_adapted_settings(expansion: ExpandedTable) -> list[str]:
+def _list_adapted_settings(table_spec: TableSpec) -> list[str]:
     """Return the settings that the profile adapts to the training length and that no column shows."""
     adapted = []
     for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
-        if any(f"{setting}.".startswith(f"{name}.") for name in expansion.experiment.varied):
+        if any(f"{setting}.".startswith(f"{name}.") for name in table_spec.experiment.varied):
             continue
-        for cells in expansion.group_cells_by_row():
-            values = {expansion.cell_settings[cell].get(setting) for cell in cells} - {None}
+        for cells in table_spec.group_cells_by_row():
+            values = {table_spec.cell_settings[cell].get(setting) for cell in cells} - {None}
             if len(values) > 1:
                 adapted.append(setting)
                 break

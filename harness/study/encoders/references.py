@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, is_before_training
 from harness.config.experiment.definition import saved_names, table_ids
 from harness.config.experiment.encoders import find_image_size, read_description
@@ -94,7 +94,7 @@ def address_with_seed(address: str, seed: int | None, profile: str) -> str:
     return f"{address}:{seed}"
 
 
-def resolve_cell(address: str, profile: str) -> ExpandedTable:
+def resolve_cell(address: str, profile: str) -> TableSpec:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
     saved = complete_name(table)
@@ -121,21 +121,21 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
-    expansion = expand_experiment(experiment, profile, cell=cell, also=(seed,))
-    replicates = tuple(replicate for replicate in expansion.replicates if replicate.seed == seed)
+    table_spec = expand_experiment(experiment, profile, cell=cell, also=(seed,))
+    replicates = tuple(replicate for replicate in table_spec.replicates if replicate.seed == seed)
     if not replicates:
-        known = ", ".join(str(replicate.seed) for replicate in expansion.replicates)
+        known = ", ".join(str(replicate.seed) for replicate in table_spec.replicates)
         raise ConfigError(f"'{address}': the seeds of this cell are {known}")
-    return replace(expansion, replicates=replicates)
+    return replace(table_spec, replicates=replicates)
 
 
-def find_best_cell(expansion: ExpandedTable, among: str, results: Results) -> str:
+def find_best_cell(table_spec: TableSpec, among: str, results: Results) -> str:
     """Return the cell with the best validation score in the row `among`, or in all rows if `among` is `best`."""
-    require_validation_scores(expansion, list_rivals(expansion).get(among, ()), "the best cell", "name a cell")
-    winners = find_winners(expansion, read_scores(expansion, results))
+    require_validation_scores(table_spec, list_rivals(table_spec).get(among, ()), "the best cell", "name a cell")
+    winners = find_winners(table_spec, read_scores(table_spec, results))
     if among not in winners:
-        problem = f"{expansion.name}:{among} is not known until all its cells have a score on the validation split"
-        raise ConfigError(problem, f"`harness run {expansion.name} --profile {expansion.profile}` runs them")
+        problem = f"{table_spec.name}:{among} is not known until all its cells have a score on the validation split"
+        raise ConfigError(problem, f"`harness run {table_spec.name} --profile {table_spec.profile}` runs them")
     return winners[among]
 
 
@@ -289,8 +289,8 @@ def name_cell(sweep: str, profile: str) -> str:
     if not name:
         return sweep
     sweep = name
-    expansion = expand_experiment(recall_experiment(sweep, profile), profile)
-    replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
+    table_spec = expand_experiment(recall_experiment(sweep, profile), profile)
+    replicates = [one for one in table_spec.replicates if not is_before_training(one.cell)]
     trained = [one for one in replicates if one.pretraining]
     cells_by_encoder: dict[str, str] = {}
     for replicate in trained or replicates:  # cells that differ only in the evaluation share their encoder

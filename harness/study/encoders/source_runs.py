@@ -11,8 +11,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
 from harness.config.expansion.stack import StackReader
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.config.experiment.definition import Experiment, read_saved
 from harness.config.experiment.encoders import EncoderDescription, read_description, write_description
 from harness.config.experiment.options import choose_probe
@@ -205,16 +205,16 @@ def refuse_unusable_sources(todo: Sequence[NeededRun], site: Site) -> None:
         raise ConfigError(f"{needs}, which has no encoder", f"`harness explain {reference.run}` shows how it ended")
 
 
-def warn_of_source_runs(expansions: Iterable[ExpandedTable], site: Site) -> None:
+def warn_of_source_runs(table_specs: Iterable[TableSpec], site: Site) -> None:
     """Warn about the sources of experiments that are unusable, or were computed by code that has changed since."""
     results = Results(site.runs)
-    for expansion in expansions:
+    for table_spec in table_specs:
         keys_by_problem: dict[tuple[str, str], dict[str, None]] = {}
-        for replicate in expansion.replicates:
+        for replicate in table_spec.replicates:
             for key, problem, option in _list_problems(replicate, results, site.runs):
                 keys_by_problem.setdefault((problem, _suggest_training(key, site, option)), {})[key] = None
         for (problem, remedy), keys in keys_by_problem.items():
-            print_notice(f"{expansion.name} has weights from a run that {problem}: {join_words(keys)}; {remedy}")
+            print_notice(f"{table_spec.name} has weights from a run that {problem}: {join_words(keys)}; {remedy}")
 
 
 def _list_problems(replicate: CellReplicate, results: Results, runs: RunsFolder) -> Iterator[tuple[str, str, str]]:

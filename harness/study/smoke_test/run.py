@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
 from harness.core.text import Say, pluralize
@@ -56,9 +56,9 @@ def run_smoke_test(resolved: ResolvedStudy, real: Site, say: Say) -> SmokeTestRe
         runs = FullRuns(plan_runs(resolved.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(short, plan.runs, site)
-        for expansion in short:
-            if expansion.table in resolved.tables:
-                write_table(build_table(resolved.layouts[expansion.table], expansion, results), folder)
+        for table_spec in short:
+            if table_spec.table in resolved.tables:
+                write_table(build_table(resolved.layouts[table_spec.table], table_spec, results), folder)
         records = site.runs.read_all(run.key for run in plan.runs)
         for key in records:
             _delete_large_files(site.runs, key)
@@ -69,7 +69,7 @@ def _refuse_second_smoke_test(site: Site) -> None:
     raise ConfigError(f"another smoke test is running in {site.home}; wait until it ends")
 
 
-def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, real: RunsFolder) -> Plan:
+def _reset_and_plan(short: Sequence[TableSpec], profile: str, site: Site, real: RunsFolder) -> Plan:
     """Delete earlier results of the short runs, link to the imported encoders, and plan the short runs."""
     specs = plan_runs(short, profile, site, measured=False).specs
     for key in specs:

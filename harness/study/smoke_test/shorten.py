@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable, ReplacedSetting
+from harness.config.expansion.table_spec import CellReplicate, ReplacedSetting, TableSpec
 from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 
@@ -20,7 +20,7 @@ _LENGTH_SETTINGS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeles
 _IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 
-def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
+def shorten_for_smoke_test(table_specs: Sequence[TableSpec]) -> list[TableSpec]:
     """Return the tables with every run replaced by a representative short run."""
     encoders: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
@@ -46,10 +46,10 @@ def shorten_for_smoke_test(expansions: Sequence[ExpandedTable]) -> list[Expanded
             replaced=_SMOKE_TEST_NOTE,
         )
 
-    return [replace(expansion, replicates=tuple(map(shorten, expansion.replicates))) for expansion in expansions]
+    return [replace(table_spec, replicates=tuple(map(shorten, table_spec.replicates))) for table_spec in table_specs]
 
 
-def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[ExpandedTable]) -> dict[str, str]:
+def map_short_to_full_keys(short: Sequence[TableSpec], full: Sequence[TableSpec]) -> dict[str, str]:
     """Map the key of each short run to the key of one of the full runs that it replaces."""
     full_keys: dict[str, str] = {}
     for short_table, full_table in zip(short, full, strict=True):

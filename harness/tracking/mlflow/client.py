@@ -46,7 +46,7 @@ from mlflow.store.entities import PagedList
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.config.saving import read_saving_time
 from harness.core.files import (
     create_json_once,
@@ -173,9 +173,7 @@ class Mlflow:
 
     # Sending
 
-    def sync_experiment(
-        self, defined: ExpandedTable, asked: ExpandedTable, results: Results, warn: Warn
-    ) -> dict[str, Copy]:
+    def sync_experiment(self, defined: TableSpec, asked: TableSpec, results: Results, warn: Warn) -> dict[str, Copy]:
         """Send the rows that differ from their records, and return the records as MLflow then has them.
 
         `defined` is the experiment's current definition. `asked` may have additional rows, for example from a job that
@@ -203,7 +201,7 @@ class Mlflow:
                     self._send_config(chosen, place, warn)
         return self._parse_rows(complete, warn)
 
-    def send_rows(self, defined: ExpandedTable, asked: ExpandedTable, runs: RunsFolder, warn: Warn) -> None:
+    def send_rows(self, defined: TableSpec, asked: TableSpec, runs: RunsFolder, warn: Warn) -> None:
         """Send only the rows of `asked`, without listing the experiment's other rows."""
         experiment_id = self._open_experiment(defined)
         places = list_places(defined, asked)
@@ -228,9 +226,9 @@ class Mlflow:
                 if run.data.tags.get(ROW_TAG) != FILES_ROW:
                     self._hide_run(run, "no: its experiment was cleaned")
 
-    def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
+    def send_files(self, table_spec: TableSpec, files: Mapping[str, bytes]) -> None:
         """Upload files as an experiment's artifacts; do nothing if the experiment is not in MLflow."""
-        experiment = self._find_experiment(expansion)
+        experiment = self._find_experiment(table_spec)
         if experiment is None:
             return
         tags = {_name_file_tag(name): short_digest(content) for name, content in files.items()}
@@ -292,21 +290,21 @@ class Mlflow:
                     return run
         raise RefusedError(f"MLflow at {mask_address(self.uri)} rejected a run of {place.replicate.cell}: {reason}")
 
-    def _open_experiment(self, expansion: ExpandedTable) -> str:
+    def _open_experiment(self, table_spec: TableSpec) -> str:
         """Return the id of an experiment, which is created if necessary."""
         tags = {
-            "harness.name": expansion.name,
-            "harness.profile": expansion.profile,
+            "harness.name": table_spec.name,
+            "harness.profile": table_spec.profile,
             "harness.owner": self._owner,
             "harness.home": self._home_id,
-            "harness.saved": str(read_saving_time(expansion.name)),
-            f"mlflow.sharedViewState.{VIEW_NAME}": describe_view(expansion),
+            "harness.saved": str(read_saving_time(table_spec.name)),
+            f"mlflow.sharedViewState.{VIEW_NAME}": describe_view(table_spec),
         }
-        title = f"{expansion.name} ({', '.join(filter(None, (expansion.profile, self._owner)))})"
+        title = f"{table_spec.name} ({', '.join(filter(None, (table_spec.profile, self._owner)))})"
         origin = {"harness.origin": f"{socket.gethostname()}:{self._home}"}
         location = None if self._is_server else str(self._artifacts)
         number = 1
-        while (experiment := self._find_experiment(expansion)) is None:
+        while (experiment := self._find_experiment(table_spec)) is None:
             with self._connect(writes=True) as client:
                 try:
                     name = f"{title} {number}" if number > 1 else title
@@ -406,8 +404,8 @@ class Mlflow:
                     points[metric.step, metric.timestamp][name] = restore_infinity(metric.value)
         return [MetricPoint(time_unix_ms, step, metrics) for (step, time_unix_ms), metrics in sorted(points.items())]
 
-    def _find_experiment(self, expansion: ExpandedTable) -> Experiment | None:
-        return self.list_experiments().get((expansion.profile, expansion.name))
+    def _find_experiment(self, table_spec: TableSpec) -> Experiment | None:
+        return self.list_experiments().get((table_spec.profile, table_spec.name))
 
     def _search_experiments(self) -> list[Experiment]:
         """Return the owner's experiments, the oldest first."""

@@ -26,7 +26,7 @@ from typing import NamedTuple
 import yaml
 from mlflow.entities import Dataset, DatasetInput, InputTag, Metric, Run
 
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.core.files import shared_path_exists
 from harness.core.from_dict import from_dict
 from harness.specs.encoders import ImportedEncoderSpec
@@ -63,12 +63,12 @@ STATUS_BY_STATE = {
 class Place(NamedTuple):
     """A cell and seed of an experiment; `standing` says whether it is in the experiment's current definition."""
 
-    expansion: ExpandedTable
+    table_spec: TableSpec
     replicate: CellReplicate
     standing: str
 
 
-def list_places(defined: ExpandedTable, asked: ExpandedTable) -> dict[str, Place]:
+def list_places(defined: TableSpec, asked: TableSpec) -> dict[str, Place]:
     """Return the cells and seeds of the current definition and of the command's request, by row id."""
     places = {identify_row(one): Place(asked, one, NOT_DEFINED) for one in asked.replicates}
     return places | {identify_row(one): Place(defined, one, CURRENT) for one in defined.replicates}
@@ -137,7 +137,7 @@ class MlflowRow:
 
 def build_row(place: Place, results: Results) -> MlflowRow | None:
     """Return the row of a cell and seed; None if it has no valid run here, or if a record cannot be read."""
-    expansion, replicate, standing = place
+    table_spec, replicate, standing = place
     records = [record for record in results.list_records(replicate.keys) if record.state != "retired"]
     valid = {one.key: one for one in records if one.kind != "imported" and results.state(one.key) != OUTDATED}
     if results.runs is None or not valid or not results.unreadable.isdisjoint(replicate.keys):
@@ -166,8 +166,8 @@ def build_row(place: Place, results: Results) -> MlflowRow | None:
             [(_measure_log(log), _measure_log(_open_system_log(log))) for _, log in logs.values()]
         ),
     }
-    scores = _collect_scores(finished, expansion)
-    label = expansion.row_names.get(replicate.cell) or expansion.paper_names.get(replicate.cell)
+    scores = _collect_scores(finished, table_spec)
+    label = table_spec.row_names.get(replicate.cell) or table_spec.paper_names.get(replicate.cell)
     name = f"{label or replicate.cell}, seed {replicate.seed}"
     return MlflowRow(name, replicate, STATUS_BY_STATE[state], records, logs, scores, tags)
 
@@ -225,13 +225,13 @@ def _thin_curve(points: Iterable[MetricPoint]) -> list[MetricPoint]:
     return kept
 
 
-def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dict[str, Metric]:
+def _collect_scores(finished: Iterable[Record], table_spec: TableSpec) -> dict[str, Metric]:
     scores = {}
     for record in finished:
         ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
         for metric, value in list_scores(record).items():
             # sorting a sweep by a test metric would select on the test split
-            if is_test_metric(metric) and not expansion.shows_all_test_results:
+            if is_test_metric(metric) and not table_spec.shows_all_test_results:
                 continue
             column = _name_score(metric)
             scores[column] = Metric(column, value, ended_unix_ms, 0)
@@ -353,19 +353,19 @@ def restore_infinity(value: float) -> float:
 # The page of an experiment
 
 
-def describe_view(expansion: ExpandedTable) -> str:
+def describe_view(table_spec: TableSpec) -> str:
     """Return an experiment's view state, in the format that MLflow's `Share` button saves.
 
     The first column is the validation result, and the first charts plot it against each swept setting.
     """
-    replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()  # one for each cell
+    replicates = {replicate.cell: replicate for replicate in table_spec.replicates}.values()  # one for each cell
     metrics = [replicate.validation_metric for replicate in replicates]
-    if expansion.shows_all_test_results:
+    if table_spec.shows_all_test_results:
         metrics += [replicate.test_metric for replicate in replicates]
     metrics = [metric for metric in dict.fromkeys(metrics) if metric]
     if not metrics:
         metrics = ["pretrain.loss"]
-    swept = expansion.experiment.varied
+    swept = table_spec.experiment.varied
 
     columns = [f"metrics.`{metric}`" for metric in metrics]
     columns += [f"params.`{setting}`" for setting in swept]

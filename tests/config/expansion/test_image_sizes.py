@@ -11,7 +11,7 @@ from safetensors.torch import load_file
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import describe_size_differences
+from harness.config.expansion.table_spec import describe_size_differences
 from harness.config.experiment.labels import UNTRAINED_TITLE
 from harness.core.paths import project_root
 from harness.models.resnet import ENCODERS

@@ -92,9 +92,9 @@ def test_a_grid_gives_cells_with_their_ids_and_values_in_order(table: Write) -> 
         '  - {id: "b{beta}_t{temperature}", set: {objective.predictor: false},'
         " grid: {objective.beta: [0.5, 1.0], objective.temperature: [0.1, 0.3]}}\n"
     )
-    expansion = expand_table("5b", "imagenet")
-    assert expansion.cells == declared_cell_ids("5b") == ("b0.5_t0.1", "b0.5_t0.3", "b1.0_t0.1", "b1.0_t0.3")
-    objective = pretrainings_by_cell(expansion)["b0.5_t0.3"].objective
+    table_spec = expand_table("5b", "imagenet")
+    assert table_spec.cells == declared_cell_ids("5b") == ("b0.5_t0.1", "b0.5_t0.3", "b1.0_t0.1", "b1.0_t0.3")
+    objective = pretrainings_by_cell(table_spec)["b0.5_t0.3"].objective
     assert (objective.beta, objective.temperature, objective.predictor) == (0.5, 0.3, False)
 
 
@@ -117,11 +117,11 @@ def test_a_grid_without_cells_or_with_equal_ids_is_refused(table: Write, cell: s
 
 def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
-    expansion = expand_table("5b", "imagenet", 1)
-    a, b = expansion.replicates
+    table_spec = expand_table("5b", "imagenet", 1)
+    a, b = table_spec.replicates
     assert a.encoder_key == b.encoder_key
     assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
-    assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "linear", "linear"]
+    assert [spec.kind for spec in table_spec.runs().values()] == ["pretrain", "linear", "linear"]
 
 
 def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
@@ -136,13 +136,13 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
 
 def test_a_cell_without_an_evaluation_shows_training_metrics(table: Write) -> None:
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
-    expansion = expand_table("5b", "imagenet", 1)
-    byol, supervised = expansion.replicates
+    table_spec = expand_table("5b", "imagenet", 1)
+    byol, supervised = table_spec.replicates
     assert supervised.evaluation == supervised.encoder
     assert supervised.evaluation_key == supervised.encoder_key
     assert supervised.at_paper_scale
-    assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "pretrain", "linear"]
-    assert list(expansion.runs()) == [byol.encoder_key, supervised.encoder_key, byol.evaluation_key]
+    assert [spec.kind for spec in table_spec.runs().values()] == ["pretrain", "pretrain", "linear"]
+    assert list(table_spec.runs()) == [byol.encoder_key, supervised.encoder_key, byol.evaluation_key]
 
 
 @pytest.mark.parametrize("need", ["untrained: true", "evaluate: {epochs: 1}"])
@@ -204,10 +204,10 @@ def test_a_profile_adds_an_untrained_encoder_that_needs_no_training() -> None:
 def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
     table("  - {id: rand, untrained: true}\n  - {id: small, recipe: raft_r18_300ep, untrained: true}\n")
     for profile in ("laptop", "imagenet"):
-        expansion = expand_table("5b", profile, 2)
-        assert expansion.cells == ("rand", "small")
-        assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
-    encoders = [replicate.encoder for replicate in expansion.replicates]
+        table_spec = expand_table("5b", profile, 2)
+        assert table_spec.cells == ("rand", "small")
+        assert [spec.kind for spec in table_spec.runs().values()] == ["linear"] * len(table_spec.runs())
+    encoders = [replicate.encoder for replicate in table_spec.replicates]
     assert encoders == [
         UntrainedEncoderSpec(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
         for encoder in ("resnet50", "resnet18")

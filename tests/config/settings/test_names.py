@@ -38,12 +38,12 @@ def select(command: str) -> Study:
 
 
 def list_keys(study: Study) -> set[str]:
-    (table,) = study.resolved.expansions
+    (table,) = study.resolved.table_specs
     return set(table.runs())
 
 
 def find_pretraining(command: str) -> PretrainSpec:
-    spec = select(command).resolved.expansions[0].replicates[0].pretraining
+    spec = select(command).resolved.table_specs[0].replicates[0].pretraining
     assert spec is not None
     return spec
 
@@ -124,7 +124,7 @@ def test_a_recipe_can_name_the_method_that_it_changes(key: str) -> None:
 def test_a_short_name_means_a_file_of_the_right_kind_also_after_saving(content: str, command: str, full: str) -> None:
     Path("mine.yaml").write_text(content)
     study = select(f"{command} --name saved")
-    save_experiment(study.experiments[0], study.resolved.expansions[0])
+    save_experiment(study.experiments[0], study.resolved.table_specs[0])
     assert list_keys(study) == list_keys(select("saved")) == list_keys(select(full))
 
 
@@ -170,7 +170,7 @@ def test_a_number_names_a_table_where_it_cannot_be_a_second_value() -> None:
 
 def test_the_id_of_a_cell_can_use_a_short_name() -> None:
     Path("mine.yaml").write_text('cells:\n  - {id: "lr_{lr}", grid: {lr: [0.1, 0.2]}, evaluate: {batch_size: 64}}\n')
-    (table,) = Study("mine.yaml", profile="imagenet").resolved.expansions
+    (table,) = Study("mine.yaml", profile="imagenet").resolved.table_specs
     assert table.cells == ("lr_0.1", "lr_0.2")
     assert [one.settings["optimizer.base_lr"] for one in table.replicates] == [0.1, 0.2]
     assert table.replicates[0].settings["evaluate.batch_size"] == 64
@@ -272,7 +272,7 @@ def test_the_name_of_a_method_never_means_a_file_in_the_working_folder() -> None
 
 @pytest.mark.slow
 def test_all_methods_give_one_table() -> None:
-    (table,) = Study(list(list_methods())).resolved.expansions
+    (table,) = Study(list(list_methods())).resolved.table_specs
     assert table.rows == tuple(list_methods())
     assert {"byol", "simclr", "raft", "barlow_twins", "dino", "moco"} <= set(table.rows)
 

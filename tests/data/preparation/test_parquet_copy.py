@@ -124,14 +124,14 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     assert main(["prepare", "cars", "--source", str(write_copy(own_checkout / "copy", FEWER))]) == 0
     encoder = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
     declare(["evaluate", encoder, "--evaluate", "knn_imagenet", "--evaluate-on", "cars", "--name", "mine"])
-    expansion = expand_table("mine", "laptop")
+    table_spec = expand_table("mine", "laptop")
     runs = read_site().runs
-    spec = expansion.replicates[0].evaluation
+    spec = table_spec.replicates[0].evaluation
     forget_datasets()  # as in a worker
     execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
     file = own_checkout / "results.json"
     results = Results(runs)
-    write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion.name]))
+    write_results_file(file, results, table_spec.replicates[0].keys, "test", pack_definitions([table_spec.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()
     (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")

@@ -10,7 +10,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.data.preparation.prepare import prepare_dataset
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
@@ -50,7 +50,7 @@ def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
 @pytest.mark.timeout(600)
 def test_two_workers_make_the_same_updates_as_one(
     photos: PretrainSpec,
-    two_cells: ExpandedTable,
+    two_cells: TableSpec,
     planned: Callable[..., Plan],
     runs: RunsFolder,
     data: Path,

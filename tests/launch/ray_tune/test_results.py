@@ -110,7 +110,7 @@ def test_a_folder_is_named_after_the_only_experiment_with_missing_runs() -> None
     plan = plan_sweep()
     finished = Study("simclr", seeds=1, first_seed=5, name="other").plan().plan
     done = [replace(run, status="done") for run in finished.runs]
-    both = replace(plan, runs=(*done, *plan.runs), expansions=(*finished.expansions, *plan.expansions))
+    both = replace(plan, runs=(*done, *plan.runs), table_specs=(*finished.table_specs, *plan.table_specs))
     assert name_experiment(both).startswith("mine_laptop_")
 
 

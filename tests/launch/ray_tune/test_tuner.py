@@ -19,7 +19,7 @@ from unittest.mock import patch
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.lease import read_lease
 from harness.launch.driver import TrialSetup
@@ -53,7 +53,7 @@ def test_runs_that_always_fail_do_not_hold_up_the_others(
     data: Path,
     runs: RunsFolder,
     planned: Planning,
-    two_cells: ExpandedTable,
+    two_cells: TableSpec,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(node_health, "RETRIES", 1)

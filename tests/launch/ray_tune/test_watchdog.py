@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core.files import pid_namespace_id
 from harness.core.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
 from harness.execution import run_observer
@@ -83,7 +83,7 @@ Watching = Callable[..., WatchedTrial]
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
+def plan(planned: Callable[..., Plan], two_cells: TableSpec) -> Plan:
     return planned(two_cells)
 
 

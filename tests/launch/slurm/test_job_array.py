@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import ExpandedTable
+from harness.config.expansion.table_spec import TableSpec
 from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
@@ -56,7 +56,7 @@ def join(runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> I
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
+def plan(planned: Callable[..., Plan], two_cells: TableSpec) -> Plan:
     return planned(two_cells)
 
 

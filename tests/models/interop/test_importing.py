@@ -125,12 +125,12 @@ def test_a_table_cell_names_an_import(
     (tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml").write_text(TABLE)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
-    expansion = expand_table("theirs", "laptop", cell="theirs")
-    assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in expansion.replicates] == [(key, 0, 0), (key, 1, 1)]
-    assert list(expansion.runs()) == [m.evaluation_key for m in expansion.replicates], (
+    table_spec = expand_table("theirs", "laptop", cell="theirs")
+    assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in table_spec.replicates] == [(key, 0, 0), (key, 1, 1)]
+    assert list(table_spec.runs()) == [m.evaluation_key for m in table_spec.replicates], (
         "the imported encoder must not be trained"
     )
-    plan = make_plan([expansion], runs, MachineSpeeds(find_machine("cpu", "here")))
+    plan = make_plan([table_spec], runs, MachineSpeeds(find_machine("cpu", "here")))
     check_imported_encoders(plan, runs)
     assert list(find_garbage(runs, tmp_path / "ray")) == [], (
         "an imported encoder must not be deleted, because no run can replace it"
@@ -146,7 +146,7 @@ def test_a_table_cell_names_an_import(
         paper={},
         source="nobody",
     )
-    table = build_table(layout, expansion, MemoryStore())
+    table = build_table(layout, table_spec, MemoryStore())
     (note,) = set(note_lines(table)) - set(note_lines(replace(table, imported_cells=())))
     assert mentions(note, "theirs")
 

@@ -45,9 +45,9 @@ def select(figure: str, profile: str = "imagenet", **options: Any) -> ResolvedSt
 def draw(
     resolved: ResolvedStudy, state: Callable[[str, int], str] = always_done, results: Any = None
 ) -> Drawing | None:
-    results = results or GeneratedResultsWithRecords(resolved.expansions, state)
+    results = results or GeneratedResultsWithRecords(resolved.table_specs, state)
     tables = build_tables(resolved, results, PreparedDatasets())
-    return draw_paper_figure(resolved.figures[0], tables, resolved.expansions, results)
+    return draw_paper_figure(resolved.figures[0], tables, resolved.table_specs, results)
 
 
 def read_points(drawing: Drawing, **equal: object) -> pd.DataFrame:
@@ -66,7 +66,7 @@ def reproduce(figure: str) -> Drawing:
 @pytest.mark.parametrize("figure", soak_except(FIGURES, "3b", "raft4"))
 def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
     points = read_points(reproduce(figure), of="ours")
-    planned = {(one.table, one.cell) for expansion in select(figure).requested for one in expansion.replicates}
+    planned = {(one.table, one.cell) for table_spec in select(figure).requested for one in table_spec.replicates}
     assert set(zip(points["table"], points["cell"], strict=True)) == planned
 
 
@@ -85,7 +85,7 @@ def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
 @pytest.mark.parametrize("figure", ["raft4", "raft5"])
 def test_the_uniformity_of_projections_is_never_drawn(figure: str) -> None:
     resolved = select(figure, seeds=1)
-    results = GeneratedResultsWithRecords(resolved.expansions)
+    results = GeneratedResultsWithRecords(resolved.table_specs)
     for key, record in results.records.items():
         for metrics in (record.results, *(point.metrics for point in results.curve(key))):
             metrics.pop("pretrain.representation_uniform", None)
@@ -161,8 +161,8 @@ def test_the_mean_of_a_curve_ends_with_its_shortest_seed_and_the_others_go_on() 
 
 @pytest.mark.slow
 def test_a_value_that_is_not_finite_is_left_out() -> None:
-    results = GeneratedResultsWithRecords(select("7", seeds=1).expansions)
-    for key in select("7", seeds=1).expansions[0].with_cells(["none"]).encoders():
+    results = GeneratedResultsWithRecords(select("7", seeds=1).table_specs)
+    for key in select("7", seeds=1).table_specs[0].with_cells(["none"]).encoders():
         results.curve(key)[-1].metrics["pretrain.projection_norm"] = math.inf
     points = read_points(draw(select("7", seeds=1), results=results), of="ours", metric="pretrain.projection_norm")
     assert points.groupby("cell")["y"].count().to_dict() == {"batch": 12, "layer": 12, "none": 11}
@@ -192,7 +192,7 @@ def test_a_ring_is_wide_where_it_has_many_images() -> None:
 @pytest.mark.parametrize("state", ["pending", "outdated"])
 @pytest.mark.parametrize("figure", soak_except(["3a", "raft3", "raft4"], "3a", "raft3"))
 def test_nothing_is_drawn_without_a_current_result(figure: str, state: str) -> None:
-    results = GeneratedResultsWithRecords(select(figure).expansions)
+    results = GeneratedResultsWithRecords(select(figure).table_specs)
     if state == "pending":
         results.records.clear()
     else:  # made from a run that no longer exists

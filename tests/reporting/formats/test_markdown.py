@@ -53,8 +53,8 @@ def test_decimal_points_are_in_line(example: Build, name: str) -> None:
 def test_a_table_of_one_cell_has_only_its_row_and_columns(table: Build) -> None:
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
-    expansion = expand_table("16", "imagenet", 1, "byol_512")
-    one = build_table(read_table_layout("16"), expansion, MemoryStore())
+    table_spec = expand_table("16", "imagenet", 1, "byol_512")
+    one = build_table(read_table_layout("16"), table_spec, MemoryStore())
     header, _, row = [line for line in render_markdown(one).splitlines() if line.startswith("|")]
     assert [cell.strip() for cell in header.strip("|").split("|")] == [
         *("Batch size", "Top-1, BYOL, ours", "Top-1, BYOL, paper", "Top-5, BYOL, ours", "Top-5, BYOL, paper")

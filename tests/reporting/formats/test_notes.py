@@ -15,7 +15,7 @@ from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
-from tests.reporting.conftest import change_numbers, expanded, layout_of, named_cells, notes_lost
+from tests.reporting.conftest import change_numbers, layout_of, named_cells, notes_lost, table_spec_of
 from tests.support.memory_store import MemoryStore, make_record
 from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
@@ -41,12 +41,12 @@ def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.Mon
 
 
 def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder, write: Callable[..., Record]) -> None:
-    expansion = expand_table("5b", "laptop", seeds=2, cell="byol")
-    for replicate in expansion.replicates:
+    table_spec = expand_table("5b", "laptop", seeds=2, cell="byol")
+    for replicate in table_spec.replicates:
         packages = [f"einops==0.{replicate.seed}", f"numpy=={version('numpy')}"]
         write(replicate.encoder, "done", environment={"packages": packages})
     collected = Results(runs)
-    lines = note_lines(build_table(table().layout, expansion, collected))
+    lines = note_lines(build_table(table().layout, table_spec, collected))
     assert any(mentions(line, "einops", "0.0", "0.1", "BYOL") for line in lines)
     assert "numpy" not in str(lines)
 
@@ -74,14 +74,14 @@ def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> No
 @pytest.mark.parametrize("name", ["raft1", "raft3"])
 def test_the_uniformity_of_projections_never_stands_in_rafts_tables(name: str) -> None:
     """Check a cell whose first seed has only the uniformity of projections, and whose second seed has both."""
-    expansion = expanded(name, "laptop", seeds=2, cell="rand_baseline_lp")
+    table_spec = table_spec_of(name, "laptop", seeds=2, cell="rand_baseline_lp")
     old = {"pretrain.align": 0.01, "pretrain.uniform": -2.4, "linear_raft.top1": 40.0}
     new = old | {"pretrain.representation_uniform": -0.6}
     store = MemoryStore()
     for seed, results in enumerate((old, new)):
         for key in (f"rand_baseline_lp.{seed}", f"rand_baseline_lp.{seed}.linear"):
             store.records[key] = make_record(key, "done", results)
-    made = build_table(layout_of(name), expansion, store)
+    made = build_table(layout_of(name), table_spec, store)
     _, uniform, _ = (made.numbers["rand_baseline_lp", metric] for metric in made.layout.metrics)
     assert uniform.values == {1: -0.6}
 
@@ -150,13 +150,13 @@ def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example: B
 def test_the_warning_about_a_grid_names_the_chosen_value(
     table: Build, runs: RunsFolder, write: Callable[..., Record]
 ) -> None:
-    expansion = expand_table("5b", "laptop", seeds=1, cell="byol")
-    (replicate,) = expansion.replicates
+    table_spec = expand_table("5b", "laptop", seeds=1, cell="byol")
+    (replicate,) = table_spec.replicates
     write(replicate.encoder, "done")
     scores = {"linear_imagenet.top1": 90.0}
     selection = {"chosen": "learning_rate=100.0"}
     write(replicate.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
-    built = build_table(table().layout, expansion, Results(runs))
+    built = build_table(table().layout, table_spec, Results(runs))
     assert any(mentions(line, "BYOL", "learning_rate=100.0") for line in list_warnings(built))
 
 

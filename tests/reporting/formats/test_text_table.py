@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from harness.config.expansion.expanded_table import ReplacedSetting
+from harness.config.expansion.table_spec import ReplacedSetting
 from harness.config.experiment.definition import table_ids
 from harness.reporting.formats.markdown import render_markdown
 from harness.reporting.formats.text_table import (

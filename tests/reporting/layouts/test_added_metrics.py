@@ -31,24 +31,24 @@ def write_experiment(keys: str, *metrics: str) -> str:
 
 
 def list_columns(keys: str, *metrics: str) -> list[str]:
-    (expansion,) = Study(write_experiment(keys, *metrics)).resolved.expansions
-    return [column.metric for column in build_layout(expansion).number_columns()]
+    (table_spec,) = Study(write_experiment(keys, *metrics)).resolved.table_specs
+    return [column.metric for column in build_layout(table_spec).number_columns()]
 
 
 def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
     write: Callable[..., Record], runs: RunsFolder
 ) -> None:
     declare(["run", write_experiment(SWEEP)])
-    expansion = expand_named("mine")
-    finish(write, "mine", dict.fromkeys(expansion.cells, 50.0))
-    newer, older = [one for one in expansion.replicates if one.pretraining]
+    table_spec = expand_named("mine")
+    finish(write, "mine", dict.fromkeys(table_spec.cells, 50.0))
+    newer, older = [one for one in table_spec.replicates if one.pretraining]
     for step in range(1, 8):
         runs.metric_log(newer.encoder_key).append(10 * step - 5, {NORM: 1000.0}, is_brief=True)
         runs.metric_log(newer.encoder_key).append(10 * step, {STEPS: 10.0 * step, NORM: step, "pretrain.tau": math.nan})
         runs.metric_log(older.encoder_key).append(10 * step, {STEPS: 20.0 * step})
 
     study = Study(write_experiment(SWEEP, NORM, STEPS))
-    assert not is_superseded(study.resolved.expansions[0].experiment)
+    assert not is_superseded(study.resolved.table_specs[0].experiment)
     (table,) = study.report().tables.values()
     assert table.numbers[newer.cell, NORM].ours == (3 + 4 + 5 + 6 + 7) / 5
     assert table.numbers[newer.cell, STEPS].ours == 70
@@ -105,6 +105,6 @@ def test_an_experiment_without_pretraining_refuses_the_metrics() -> None:
 
 
 def test_the_accuracy_of_supervised_pretraining_has_a_heading_of_its_own() -> None:
-    (expansion,) = Study(write_experiment("methods: [supervised_r50]\n", "pretrain.top1")).resolved.expansions
-    headings = [column.headings for column in build_layout(expansion).number_columns()]
+    (table_spec,) = Study(write_experiment("methods: [supervised_r50]\n", "pretrain.top1")).resolved.table_specs
+    headings = [column.headings for column in build_layout(table_spec).number_columns()]
     assert len(set(headings)) == len(headings)

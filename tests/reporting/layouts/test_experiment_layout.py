@@ -162,8 +162,8 @@ def test_a_table_says_if_the_untrained_encoder_is_left_out_of_a_probe_sweep(grid
 
 
 def test_a_label_reaches_a_built_in_method() -> None:
-    (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).resolved.expansions
-    assert expansion.row_names["simclr"] == "Theirs"
+    (table_spec,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).resolved.table_specs
+    assert table_spec.row_names["simclr"] == "Theirs"
 
 
 def test_progress_lines_name_rows() -> None:

@@ -44,12 +44,12 @@ def test_imported_encoders_are_compared(
         assert main(["import", str(checkpoints / f"byol_{size}_checkpoint.pkl"), "--as", size]) == 0
     assert f"`harness evaluate {size}`" in capfd.readouterr().out
     declare(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--test", "all", "--name", "theirs"])
-    expansion = expand_table("theirs", "laptop")
-    assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
-    assert all(isinstance(replicate.encoder, ImportedEncoderSpec) for replicate in expansion.replicates)
-    assert len(expansion.runs()) == 4
+    table_spec = expand_table("theirs", "laptop")
+    assert table_spec.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
+    assert all(isinstance(replicate.encoder, ImportedEncoderSpec) for replicate in table_spec.replicates)
+    assert len(table_spec.runs()) == 4
     runs = read_site().runs
-    for score, replicate in enumerate(expansion.replicates):
+    for score, replicate in enumerate(table_spec.replicates):
         record = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
         runs.write(replace(record, key=replicate.evaluation_key))
     capfd.readouterr()
@@ -113,7 +113,7 @@ def test_the_example_puts_the_released_ablations_beside_the_paper(
     resolved = Study(CHECKOUT / "examples" / "released_ablations.yaml", profile="imagenet").resolved
     paper = resolved.layouts["released-ablations"].paper
     assert {cell.removeprefix("res50x1_"): one["linear_imagenet.top1"].mean for cell, one in paper.items()} == printed
-    assert not any(replicate.pretraining for replicate in resolved.expansions[0].replicates)
+    assert not any(replicate.pretraining for replicate in resolved.table_specs[0].replicates)
 
 
 def test_a_missing_file_is_reported_before_any_download(

@@ -182,9 +182,9 @@ def test_two_files_with_one_name_get_a_row_each() -> None:
     for seed, file in enumerate(files):
         write_timm_folder(Path(file).parent, "resnet", seed)
     declare(["evaluate", *files, "--label", f"{files[2]}=Mine", "--name", "three"])
-    expansion = expand_table("three", "laptop")
-    assert [expansion.row_names[cell] for cell in expansion.cells] == [*files[:2], "Mine"]
-    assert len({replicate.encoder_key for replicate in expansion.replicates}) == 3
+    table_spec = expand_table("three", "laptop")
+    assert [table_spec.row_names[cell] for cell in table_spec.cells] == [*files[:2], "Mine"]
+    assert len({replicate.encoder_key for replicate in table_spec.replicates}) == 3
     assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
 
 

@@ -22,7 +22,7 @@ from queue import Empty
 from typing import Any
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expansion.table_spec import CellReplicate, TableSpec
 from harness.tracking.mlflow.client import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError
@@ -53,7 +53,7 @@ class AnswerCounts:
 class Writer:
     """One of the processes that write to the store."""
 
-    def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts, table: ExpandedTable) -> None:
+    def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts, table: TableSpec) -> None:
         self._runs = RunsFolder(folder)
         self._mlflow = Mlflow(uri, folder.parent)
         self._number, self._counts, self._table = number, counts, table
@@ -117,7 +117,7 @@ class Writer:
 
 
 def _write(
-    uri: str, folder: Path, number: int, table: ExpandedTable, begin: Any, over: Event, queue: Any, counts: AnswerCounts
+    uri: str, folder: Path, number: int, table: TableSpec, begin: Any, over: Event, queue: Any, counts: AnswerCounts
 ) -> None:
     tempfile.tempdir = tempfile.mkdtemp(dir=folder.parent)  # MLflow puts its lock files into this folder
     writer = Writer(uri, folder, number, counts, table)

@@ -337,13 +337,13 @@ def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
 
 @pytest.mark.slow
 def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
-    expansion = write_sweep((0.1,), finished=False)
-    (replicate,) = expansion.replicates
+    table_spec = write_sweep((0.1,), finished=False)
+    (replicate,) = table_spec.replicates
     write_run(site.runs, replicate.encoder)
     older = read_results(site.runs, replicate.keys, warn=pytest.fail)
     write_run(site.runs, replicate.evaluation, results={VALID_TOP1: 50.0})
     assert main(SYNC) == 0
-    Mlflow(site.tracking_uri, site.home).sync_experiment(expansion, expansion, older, pytest.fail)
+    Mlflow(site.tracking_uri, site.home).sync_experiment(table_spec, table_spec, older, pytest.fail)
     assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [50.0]
     assert len(MlflowClient(site.tracking_uri).search_runs([find_runs(site)[0].info.experiment_id])) == 2
 
@@ -432,13 +432,13 @@ def test_a_report_without_runs_creates_no_database(site: Site) -> None:
 
 @pytest.mark.slow
 def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    expansion = write_sweep()
+    table_spec = write_sweep()
     assert main(SYNC) == 0
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "mlflow.db")
     mlflow = Mlflow(site.tracking_uri, site.home)
-    assert mlflow.read_experiments(pytest.fail)[-1].copies.keys() == expansion.runs().keys()
+    assert mlflow.read_experiments(pytest.fail)[-1].copies.keys() == table_spec.runs().keys()
     with raises_naming(TrackingError, site.tracking_uri) as refused:
-        mlflow.send_rows(expansion, expansion, site.runs, pytest.fail)
+        mlflow.send_rows(table_spec, table_spec, site.runs, pytest.fail)
     assert refused.value.__cause__ is None, "MLflow has not even tried"
 
 
@@ -579,15 +579,15 @@ def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> 
 
 @pytest.mark.slow
 def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    expansion = expand_experiment(find_experiment("9"), "laptop").with_cells(["supervised_50x1"])
-    add_to_index(site.home, expansion)
+    table_spec = expand_experiment(find_experiment("9"), "laptop").with_cells(["supervised_50x1"])
+    add_to_index(site.home, table_spec)
     name = "dataset:digits:1:official:raw"
     digests = {f"{name}:train": "same", f"{name}:test": "old"}
     monkeypatch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: digests)
 
     def score(top1: float) -> None:
         inputs = {f"{name}:train": "same", "scored": digests[f"{name}:test"]}
-        write_run(site.runs, expansion.replicates[0].encoder, results={"pretrain.top1": top1}, inputs=inputs)
+        write_run(site.runs, table_spec.replicates[0].encoder, results={"pretrain.top1": top1}, inputs=inputs)
 
     def sync_and_read() -> list[float | None]:
         assert main(SYNC) == 0

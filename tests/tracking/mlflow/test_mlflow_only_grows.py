@@ -17,7 +17,7 @@ from mlflow.entities import Run, ViewType
 
 import harness
 from harness.cli import main
-from harness.config.expansion.expanded_table import CellReplicate
+from harness.config.expansion.table_spec import CellReplicate
 from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.mlflow_sync import BackgroundSync
@@ -147,7 +147,7 @@ def test_a_repeated_run_hides_its_old_row_in_other_experiments(is_live: bool, st
     assert main(REPORT) == 0
     declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.3", "--name", "other"])
     other = harness.Study("other")
-    shared = next(one for one in other.resolved.expansions[0].replicates if one.pretraining)
+    shared = next(one for one in other.resolved.table_specs[0].replicates if one.pretraining)
     shutil.rmtree(other.site.runs.run_folder(shared.evaluation_key))
     background = BackgroundSync(other.site, other.plan().plan, {shared.evaluation_key})
     repeat_evaluation(shared, 97.4)
@@ -230,7 +230,7 @@ def test_copying_an_old_folder_does_not_make_it_the_newest(
     write_sweep()
     if change == "run of version 0.4":
         (site.experiments / "rates" / "saved.json").unlink(missing_ok=True)
-    first = next(one for one in harness.Study(name).resolved.expansions[0].replicates if one.pretraining)
+    first = next(one for one in harness.Study(name).resolved.table_specs[0].replicates if one.pretraining)
     write_run(site.runs, first.encoder, updates=())
     write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 2.4})
     old = shutil.copytree(site.home, own_checkout / "old")
@@ -269,7 +269,7 @@ def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
     monkeypatch.delenv("HARNESS_DATA", raising=False)
     write_jpeg_digits(Path("birds"), most_per_split=150)
     declare(["run", "byol_r50_300ep", *SHORT, "--data", "./birds", "--name", "mine"])
-    for replicate in harness.Study("mine").resolved.expansions[0].replicates:
+    for replicate in harness.Study("mine").resolved.table_specs[0].replicates:
         write_run(read_site().runs, replicate.evaluation, results={replicate.test_metric: 50.0})
     legend = harness.Study("mine").report().tables["mine"].layout.legend
     assert "150" in str(legend)

@@ -142,7 +142,7 @@ class CellReplicate:
 
 
 @dataclass(frozen=True)
-class ExpandedTable:
+class TableSpec:
     """All cells and runs of a table, at the scale that a profile defines.
 
     Attributes:
@@ -305,12 +305,12 @@ class ExpandedTable:
                     evaluations[key] = spec
         return pretrainings | evaluations
 
-    def with_cells(self, cells: Collection[str]) -> ExpandedTable:
+    def with_cells(self, cells: Collection[str]) -> TableSpec:
         """Return the table restricted to the given cells."""
         replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
         return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
 
-    def with_first_seeds(self, count: int) -> ExpandedTable:
+    def with_first_seeds(self, count: int) -> TableSpec:
         """Return the table restricted to its first `count` seeds."""
         replicates = tuple(replicate for replicate in self.replicates if replicate.position < count)
         return replace(self, seeds=self.seeds[:count], replicates=replicates)
@@ -331,13 +331,13 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     return description
 
 
-def describe_conversions(expansion: ExpandedTable, *, only_own: bool = False) -> list[str]:
+def describe_conversions(table_spec: TableSpec, *, only_own: bool = False) -> list[str]:
     """Return a sentence that lists the values of a custom experiment that the profile replaces, if any.
 
     With `only_own`, list only the first few values from the user's methods and cells.
     """
     by_setting: dict[str, list[str]] = {}
-    for replicate in expansion.replicates:
+    for replicate in table_spec.replicates:
         for one in replicate.converted:
             if one.is_own or not only_own:
                 conversion = f"{value_to_label(one.paper)} → {value_to_label(one.here)}"
@@ -351,21 +351,21 @@ def describe_conversions(expansion: ExpandedTable, *, only_own: bool = False) ->
         parts.append(part)
     if only_own and len(parts) > _MOST_OWN_SETTINGS:
         parts[_MOST_OWN_SETTINGS:] = [f"{len(parts) - _MOST_OWN_SETTINGS} more (listed in the report's notes)"]
-    return [f"The {expansion.profile} profile changes {'; '.join(parts)}."] if parts else []
+    return [f"The {table_spec.profile} profile changes {'; '.join(parts)}."] if parts else []
 
 
-def describe_methods(expansion: ExpandedTable) -> list[str]:
+def describe_methods(table_spec: TableSpec) -> list[str]:
     """Return a line for each custom method that has a note, or whose linear probe differs from BYOL's."""
     methods: dict[str, MethodFile] = {}
     by_file: dict[str, list[CellReplicate]] = {}
-    for one in expansion.replicates:
-        method = expansion.declared[one.cell].method
+    for one in table_spec.replicates:
+        method = table_spec.declared[one.cell].method
         if one.pretraining and method:
             methods.setdefault(method.file, method)
             by_file.setdefault(method.file, []).append(one)
     lines = []
     for file, method in methods.items():
-        labels = {label_row(expansion, one.cell) for one in by_file[file]}
+        labels = {label_row(table_spec, one.cell) for one in by_file[file]}
         name = labels.pop() if len(labels) == 1 else method.name
         parts = []
         if note := method.note.removesuffix("."):
@@ -377,11 +377,11 @@ def describe_methods(expansion: ExpandedTable) -> list[str]:
     return lines
 
 
-def describe_unapplied_settings(expansion: ExpandedTable, *, in_users_words: bool = False) -> list[str]:
+def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool = False) -> list[str]:
     """Return a sentence for each setting of the experiment that some of its pretraining runs cannot apply."""
-    trained = {one.cell: expansion.declared[one.cell] for one in expansion.replicates if one.pretraining}
+    trained = {one.cell: table_spec.declared[one.cell] for one in table_spec.replicates if one.pretraining}
     cells = [cell for cell in trained.values() if not cell.repeats]
-    cell_names = expansion.run_names if in_users_words else expansion.row_names
+    cell_names = table_spec.run_names if in_users_words else table_spec.row_names
     sentences = []
     for setting in dict.fromkeys(name for cell in cells for name in cell.unapplied):
         if setting.startswith(EVALUATION_PREFIX):  # it is meant for another column
@@ -390,19 +390,19 @@ def describe_unapplied_settings(expansion: ExpandedTable, *, in_users_words: boo
         names = []
         for cell in cells:
             if cell.row not in applying_rows:
-                names.append(label_row(expansion, cell.name))
+                names.append(label_row(table_spec, cell.name))
             elif setting in cell.unapplied:
                 names.append(cell_names.get(cell.name, cell.name))
-        word = expansion.experiment.spell(setting) if in_users_words else shorten_name(setting)
+        word = table_spec.experiment.spell(setting) if in_users_words else shorten_name(setting)
         sentences.append(escape_controls(f"{word} does not apply to {join_words(list(dict.fromkeys(names)))}."))
     return sentences
 
 
-def label_row(expansion: ExpandedTable, cell: str) -> str:
+def label_row(table_spec: TableSpec, cell: str) -> str:
     """Return the display name of a cell's method or encoder."""
-    if cell in expansion.custom_cells:
-        return expansion.custom_cells[cell].label
-    return title_row(expansion.experiment, expansion.declared[cell])
+    if cell in table_spec.custom_cells:
+        return table_spec.custom_cells[cell].label
+    return title_row(table_spec.experiment, table_spec.declared[cell])
 
 
 def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
@@ -417,18 +417,18 @@ def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
     return ", ".join(dict.fromkeys(parts))
 
 
-def describe_partial_batches(expansion: ExpandedTable) -> list[str]:
+def describe_partial_batches(table_spec: TableSpec) -> list[str]:
     """Return a sentence for each `bn_batch_size` that is below the batch size, unless the rows are labelled with it."""
-    if BN_BATCH_SIZE in expansion.experiment.varied:
+    if BN_BATCH_SIZE in table_spec.experiment.varied:
         return []
     sizes_by_part: dict[int, set[int]] = {}
     rows_by_part: dict[int, dict[str, None]] = {}
-    trained = {one.cell: one.pretraining for one in expansion.replicates if one.pretraining}
+    trained = {one.cell: one.pretraining for one in table_spec.replicates if one.pretraining}
     for cell, spec in trained.items():
-        is_labelled = expansion.experiment.table and BN_BATCH_SIZE in expansion.declared[cell].changes
+        is_labelled = table_spec.experiment.table and BN_BATCH_SIZE in table_spec.declared[cell].changes
         if spec.bn_batch_size != spec.global_batch_size and not is_labelled:
             sizes_by_part.setdefault(spec.bn_batch_size, set()).add(spec.global_batch_size)
-            rows_by_part.setdefault(spec.bn_batch_size, {})[label_row(expansion, cell)] = None
+            rows_by_part.setdefault(spec.bn_batch_size, {})[label_row(table_spec, cell)] = None
     sentences = []
     for part, sizes in sizes_by_part.items():
         sharing = f"Only {part} images (bn_batch_size) share batch statistics and negatives"
@@ -437,19 +437,19 @@ def describe_partial_batches(expansion: ExpandedTable) -> list[str]:
     return sentences
 
 
-def describe_size_differences(expansion: ExpandedTable) -> list[str]:
+def describe_size_differences(table_spec: TableSpec) -> list[str]:
     """Return a sentence for each evaluation image size that differs from pretraining or from the protocol.
 
     Segmentation, detection and depth are skipped: they have no single image size, and never use the pretraining size.
     """
     names_by_difference: dict[str, list[str]] = {}
-    pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
+    pretrained = {one.cell: one for one in table_spec.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
     for cell, replicate in pretrained.items():
         name = cell
-        if cell in expansion.custom_cells:
-            name = expansion.custom_cells[cell].label
-        elif expansion.declared[cell].imported:
-            name = expansion.row_names.get(cell, cell)
+        if cell in table_spec.custom_cells:
+            name = table_spec.custom_cells[cell].label
+        elif table_spec.declared[cell].imported:
+            name = table_spec.row_names.get(cell, cell)
         trained = replicate.pretraining_size
         evaluated = _evaluated_size(replicate)
         if trained and evaluated and trained != evaluated:
@@ -465,12 +465,12 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         distinct = list(dict.fromkeys(differing))
         is_every = len(differing) == len(pretrained) and len(distinct) > 2
         sentences.append(f"{difference}: {'every pretrained encoder' if is_every else _abbreviate_names(distinct)}.")
-    return [*sentences, *_describe_untrained_sizes(expansion)]
+    return [*sentences, *_describe_untrained_sizes(table_spec)]
 
 
-def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
+def _describe_untrained_sizes(table_spec: TableSpec) -> Iterator[str]:
     """Yield a sentence for each untrained encoder whose image size differs from the trained encoders'."""
-    cells = {one.cell: one for one in expansion.replicates if _evaluated_size(one) is not None}
+    cells = {one.cell: one for one in table_spec.replicates if _evaluated_size(one) is not None}
     for cell, untrained in cells.items():
         if not isinstance(untrained.encoder, UntrainedEncoderSpec):
             continue
@@ -478,15 +478,15 @@ def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
         trained = [one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric]
         trained_sizes = {_evaluated_size(one) for one in trained}
         if trained_sizes - {size}:
-            name = expansion.row_names.get(cell, cell)
+            name = table_spec.row_names.get(cell, cell)
             sizes = join_words(sorted(trained_sizes))
             yield f"Evaluated at {size} px, but the pretrained encoders at {sizes} px: {name}."
 
 
-def describe_untrained_network(expansion: ExpandedTable) -> list[str]:
+def describe_untrained_network(table_spec: TableSpec) -> list[str]:
     """Return a sentence that names the network of the untrained encoder, if the table has several networks."""
-    networks = {one.cell: one.encoder.architecture for one in expansion.replicates}
-    if UNTRAINED_CELL not in networks or not expansion.experiment.is_packaged or len(set(networks.values())) == 1:
+    networks = {one.cell: one.encoder.architecture for one in table_spec.replicates}
+    if UNTRAINED_CELL not in networks or not table_spec.experiment.is_packaged or len(set(networks.values())) == 1:
         return []
     encoder, width, _ = networks[UNTRAINED_CELL]
     return [f"The untrained encoder is {encoder} with width {width}."]
