@@ -385,7 +385,7 @@ def main() -> None:
     if chosen.gpus > 1:
         import_module("torch.distributed._tools.fake_collectives")  # lets torch 2.10 exchange fake tensors
         dist.init_process_group("fake", rank=0, world_size=chosen.gpus, store=FakeStore())
-    spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).replicates[0].encoder
+    spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).cell_seeds[0].encoder
     assert isinstance(spec, PretrainSpec)
     batch = chosen.images * chosen.gpus
     schedule = replace(spec.schedule, batch_size=batch, bn_batch_size=batch)

@@ -259,7 +259,7 @@ def two_cells() -> TableSpec:
     whole = expand_table("5b", "laptop", seeds=1)
     kept = ("byol", "simclr", "untrained")
     return replace(
-        whole, cells=kept, replicates=tuple(replicate for replicate in whole.replicates if replicate.cell in kept)
+        whole, cells=kept, cell_seeds=tuple(cell_seed for cell_seed in whole.cell_seeds if cell_seed.cell in kept)
     )
 
 
@@ -288,15 +288,15 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="session")
 def tiny() -> tuple[PretrainSpec, LinearSpec]:
     """Return a BYOL pretraining run (20 steps) and its linear evaluation (17 steps), both with batch size 64."""
-    replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
-    assert isinstance(replicate.encoder, PretrainSpec)
+    cell_seed = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds[0]
+    assert isinstance(cell_seed.encoder, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "batch_size": 64, "bn_batch_size": 64}
     # the paper's trust and learning rates, because the larger ones of the profile amplify rounding errors
-    optimizer = replace(replicate.encoder.optimizer, trust_coefficient=1e-3)
+    optimizer = replace(cell_seed.encoder.optimizer, trust_coefficient=1e-3)
     rates = (0.4, 0.3, 0.2, 0.1, 0.05)
-    subject = replace(replicate.encoder, optimizer=optimizer, schedule=replace(replicate.encoder.schedule, **shape))
+    subject = replace(cell_seed.encoder, optimizer=optimizer, schedule=replace(cell_seed.encoder.schedule, **shape))
     return subject, replace(
-        replicate.evaluation, subject=run_key(subject), epochs=1, batch_size=64, learning_rates=rates
+        cell_seed.evaluation, subject=run_key(subject), epochs=1, batch_size=64, learning_rates=rates
     )
 
 
@@ -367,7 +367,7 @@ def home_with_garbage(
             table.unlink()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    subject = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
+    subject = expand_table("5b", "laptop", seeds=1).cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
     other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)

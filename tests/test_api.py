@@ -185,12 +185,12 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert known is not None
 
     def finish_runs(plan: Plan, *_: object, **__: object) -> list[str]:
-        replicates = [one for table_spec in plan.table_specs for one in table_spec.replicates]
-        for replicate in replicates:
-            tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
+        cell_seeds = [one for table_spec in plan.table_specs for one in table_spec.cell_seeds]
+        for cell_seed in cell_seeds:
+            tau = cell_seed.pretraining.objective.tau_base if cell_seed.pretraining else 0.0
             selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
             for run in plan.missing:
-                if run.key not in replicate.keys:
+                if run.key not in cell_seed.keys:
                     continue
                 runs.write(
                     replace(known, key=run.key, kind=run.kind, spec=to_json_value(run.spec), selection=selection)

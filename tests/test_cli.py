@@ -125,7 +125,7 @@ def test_a_mistake_in_a_file_is_located_before_any_run(
 
 @pytest.mark.slow
 def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    key = expand_table("5b", "laptop").replicates[0].encoder_key
+    key = expand_table("5b", "laptop").cell_seeds[0].encoder_key
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
@@ -140,7 +140,7 @@ def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: 
 def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
-    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].encoder_key
+    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").cell_seeds[0].encoder_key
     folder.mkdir(parents=True)
     forbid(folder)
     names = folder / "record.json", f"chmod -R a+rX {folder}"
@@ -167,12 +167,12 @@ def test_the_json_of_a_plan_has_the_state_and_cost_of_each_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     table_spec = expand_table("5b", "laptop", 1, "byol")
-    (replicate,) = table_spec.replicates
+    (cell_seed,) = table_spec.cell_seeds
     record = Record(
-        key=replicate.encoder_key,
+        key=cell_seed.encoder_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(replicate.encoder),
+        spec=to_json_value(cell_seed.encoder),
         commit="",
         environment={},
         started_unix_s=1.0,
@@ -181,8 +181,8 @@ def test_the_json_of_a_plan_has_the_state_and_cost_of_each_run(
     planned = _json(capsys, "plan", "5b", "--seeds", "1", "--cell", "byol", "--json")
     assert (planned["profile"], planned["shared"]) == ("laptop", 0)
     assert [(run["key"], run["kind"], run["state"]) for run in planned["runs"]] == [
-        (replicate.encoder_key, "pretrain", "done"),
-        (replicate.evaluation_key, "linear", "missing"),
+        (cell_seed.encoder_key, "pretrain", "done"),
+        (cell_seed.evaluation_key, "linear", "missing"),
     ]
     assert all(run["flops"] > 0 and run["gpu_hours"] > 0 and run["disk_bytes"] > 0 for run in planned["runs"])
     assert [run["cells"] for run in planned["runs"]] == [["table5b:byol"]] * 2

@@ -71,9 +71,9 @@ def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[s
     named = resolve_short_names({"methods": [recipe], "evaluate": evaluate})
     experiment = Experiment().extend(named, {"": "RECIPE", "evaluate": "--evaluate"})
     experiment = Importer(profile, print_notice).import_from_recipes(experiment)
-    replicate = expand_experiment(experiment, profile).replicates[0]
+    cell_seed = expand_experiment(experiment, profile).cell_seeds[0]
     found = {}
-    for prefix, spec in (("", replicate.encoder), (EVALUATION_PREFIX, replicate.evaluation_config)):
+    for prefix, spec in (("", cell_seed.encoder), (EVALUATION_PREFIX, cell_seed.evaluation_config)):
         if spec is None:
             continue
         for name, meaning in list_settings(type(spec)).items():

@@ -69,8 +69,8 @@ def explain(address: str, profile: str | None, json: bool, details: bool) -> int
 def _print_cell_summary(table_spec: TableSpec, facts: dict[str, Any]) -> None:
     """Print the main settings of a cell, and a line for each of its runs."""
     # the summary describes the first seed, which an address such as table5b:byol:1 leaves out
-    replicates = tuple(replace(one, position=place) for place, one in enumerate(table_spec.replicates))
-    print_lines(["", *summarize_experiments([replace(table_spec, replicates=replicates)], {}), ""])
+    cell_seeds = tuple(replace(one, position=place) for place, one in enumerate(table_spec.cell_seeds))
+    print_lines(["", *summarize_experiments([replace(table_spec, cell_seeds=cell_seeds)], {}), ""])
     table = text_table(["seed", "run", "key", *summarize_run({})], [])
     remarks = []
     for seed in facts["seeds"]:

@@ -158,12 +158,12 @@ def _choose_metrics(plan: Plan) -> dict[str, str]:
     """Return the metric to print for each evaluation run: the validation score if a table may hide the test score."""
     metrics: dict[str, str] = {}
     for table_spec in plan.table_specs:
-        for replicate in table_spec.replicates:
-            for key in replicate.keys[1:]:
-                if key == replicate.evaluation_key and table_spec.shows_all_test_results:
-                    metrics.setdefault(key, replicate.test_metric)
+        for cell_seed in table_spec.cell_seeds:
+            for key in cell_seed.keys[1:]:
+                if key == cell_seed.evaluation_key and table_spec.shows_all_test_results:
+                    metrics.setdefault(key, cell_seed.test_metric)
                 else:
-                    metrics[key] = replicate.validation_metric
+                    metrics[key] = cell_seed.validation_metric
     return metrics
 
 

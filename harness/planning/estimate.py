@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness.config.expansion.scale_notices import list_scale_notices
 from harness.config.expansion.table_spec import (
-    CellReplicate,
+    CellSeed,
     TableSpec,
     describe_conversions,
     describe_size_differences,
@@ -290,8 +290,8 @@ def advise_on_toy_data(table_specs: Sequence[TableSpec]) -> Iterator[str]:
     """Yield a warning if custom rows are evaluated on toy data, which explains how to use real data."""
     custom_cells = chain.from_iterable(table_spec.custom_cells.values() for table_spec in table_specs)
     subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
-    replicates = chain.from_iterable(table.replicates for table in table_specs if table.custom_cells)
-    if any(one.evaluation.data.is_toy for one in replicates):
+    cell_seeds = chain.from_iterable(table.cell_seeds for table in table_specs if table.custom_cells)
+    if any(one.evaluation.data.is_toy for one in cell_seeds):
         yield (
             f"the {table_specs[0].profile} profile uses toy data, so its results cannot be used to judge {subject}. "
             f"To use the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
@@ -313,8 +313,8 @@ def warn_of_other_results(
         tables.add(table_spec.table)
         if _warn_of_edited_files(table_spec.name, found, site.runs) or table_spec.table in redefined:
             continue
-        replicate, record = found[0]
-        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other input runs"
+        cell_seed, record = found[0]
+        differences = "; ".join(_list_differences(cell_seed, record, site.runs)[:4]) or "other input runs"
         problem = f"found {pluralize(len(found), 'earlier result')} with different settings ({differences})"
         remedy = "to use them, restore these settings"
         if "precision was" in differences:
@@ -325,12 +325,12 @@ def warn_of_other_results(
     return tables
 
 
-def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellReplicate, Record]], runs: RunsFolder) -> bool:
+def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellSeed, Record]], runs: RunsFolder) -> bool:
     """Name each method or transform file whose edit has left results unused; return whether there is such a file."""
     old_copies = defaultdict[str, list[Path]](list)  # by the name of the user's file; a copy for each result
-    for replicate, record in found:
+    for cell_seed, record in found:
         encoder = _read_subject(record, runs) or record
-        for copy_name, sha256 in list_code_copies(replicate.encoder).items():
+        for copy_name, sha256 in list_code_copies(cell_seed.encoder).items():
             copy = runs.run_folder(encoder.key) / copy_name
             if copy.exists() and hash_code(read_file(copy)) != sha256:
                 old_copies[CODE_PATHS.get(sha256, copy).name].append(copy)
@@ -342,17 +342,17 @@ def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellReplicate, 
 
 def _find_earlier_results(
     table_spec: TableSpec, runs: Sequence[NeededRun], site: Site
-) -> list[tuple[CellReplicate, Record]]:
+) -> list[tuple[CellSeed, Record]]:
     """Return each seed of a cell whose result is missing but exists under another run key, with the latest record."""
     missing = {run.key for run in runs if run.is_missing}
     index = read_index(site.home, table_spec.profile, table_spec.name)
     found = []
-    for replicate in table_spec.replicates:
-        if replicate.evaluation_key not in missing:
+    for cell_seed in table_spec.cell_seeds:
+        if cell_seed.evaluation_key not in missing:
             continue
-        earlier_keys = set(index.get(f"{replicate.cell}:{replicate.seed}", ())) - set(replicate.keys)
-        if record := _find_latest_result(earlier_keys, replicate.evaluation.kind, site.runs):
-            found.append((replicate, record))
+        earlier_keys = set(index.get(f"{cell_seed.cell}:{cell_seed.seed}", ())) - set(cell_seed.keys)
+        if record := _find_latest_result(earlier_keys, cell_seed.evaluation.kind, site.runs):
+            found.append((cell_seed, record))
     return found
 
 
@@ -368,11 +368,11 @@ def _read_subject(evaluation: Record, runs: RunsFolder) -> Record | None:
     return runs.read_all([subject]).get(subject) if subject else None
 
 
-def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolder) -> list[str]:
+def _list_differences(cell_seed: CellSeed, earlier: Record, runs: RunsFolder) -> list[str]:
     """List the settings that differ between an earlier evaluation (including its encoder) and the current cell."""
-    differences = _compare_settings(earlier, replicate.evaluation)
-    if replicate.pretraining and (encoder := _read_subject(earlier, runs)):
-        differences = _compare_settings(encoder, replicate.encoder) + differences
+    differences = _compare_settings(earlier, cell_seed.evaluation)
+    if cell_seed.pretraining and (encoder := _read_subject(earlier, runs)):
+        differences = _compare_settings(encoder, cell_seed.encoder) + differences
     return list(dict.fromkeys(differences))
 
 

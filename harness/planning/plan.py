@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.core.files import shared_path_exists
 from harness.core.text import pluralize
 from harness.planning.cost import (
@@ -171,10 +171,10 @@ class Plan:
         """Return the missing runs that no profile scales down: `values: recipe`, complete recipes and imports."""
         keys = set[str]()
         for table_spec in self.table_specs:
-            for replicate in table_spec.replicates:
-                is_unscaled = table_spec.ignores_profile or replicate.cell in table_spec.unscaled_cells
-                if is_unscaled or replicate.encoder.is_imported:
-                    keys.update(replicate.keys)
+            for cell_seed in table_spec.cell_seeds:
+                is_unscaled = table_spec.ignores_profile or cell_seed.cell in table_spec.unscaled_cells
+                if is_unscaled or cell_seed.encoder.is_imported:
+                    keys.update(cell_seed.keys)
         return [run for run in self.missing if run.key in keys]
 
     def dataset_footprints(self) -> list[DatasetFootprint]:
@@ -273,13 +273,13 @@ def list_runs(table_specs: Sequence[TableSpec], runs: RunsFolder) -> list[Needed
     return sorted(needed, key=lambda run: (run.seed_position, not run.spec.is_pretraining))
 
 
-def _find_uses(table_specs: Sequence[TableSpec]) -> dict[str, list[tuple[TableSpec, CellReplicate]]]:
-    """Map each run key to the (table, replicate) pairs that need the run."""
+def _find_uses(table_specs: Sequence[TableSpec]) -> dict[str, list[tuple[TableSpec, CellSeed]]]:
+    """Map each run key to the (table spec, cell seed) pairs that need the run."""
     uses = defaultdict(list)
     for table_spec in table_specs:
-        for replicate in table_spec.replicates:
-            for key in replicate.keys:
-                uses[key].append((table_spec, replicate))
+        for cell_seed in table_spec.cell_seeds:
+            for key in cell_seed.keys:
+                uses[key].append((table_spec, cell_seed))
     return uses
 
 
@@ -291,10 +291,10 @@ def _merge_snapshot_epochs(spec: RunSpec, tables: Sequence[TableSpec]) -> tuple[
     return tuple(sorted({epoch for table in requesting for epoch in table.list_snapshot_epochs(spec)}))
 
 
-def _name_rivals(table_spec: TableSpec, replicate: CellReplicate) -> str:
+def _name_rivals(table_spec: TableSpec, cell_seed: CellSeed) -> str:
     """Return the name of a cell's early stopping group: the trials of one method in one search."""
-    cell = table_spec.declared[replicate.cell]
-    return f"{table_spec.name}:{cell.row}:{replicate.seed}" if table_spec.stops_early and cell.trial else ""
+    cell = table_spec.declared[cell_seed.cell]
+    return f"{table_spec.name}:{cell.row}:{cell_seed.seed}" if table_spec.stops_early and cell.trial else ""
 
 
 def _collect_specs(table_specs: Sequence[TableSpec], runs: Sequence[NeededRun]) -> dict[str, Spec]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from harness.config.expansion.table_spec import CellReplicate, TableSpec, label_row
+from harness.config.expansion.table_spec import CellSeed, TableSpec, label_row
 from harness.config.experiment.labels import spell_value, title_dataset
 from harness.config.settings.layers import BATCH_SIZE, BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
@@ -30,20 +30,20 @@ class _Cell:
     """The first seed of a cell, with the settings that its runs use, and the settings that the profile chose."""
 
     table_spec: TableSpec
-    replicate: CellReplicate
+    cell_seed: CellSeed
     values: Mapping[str, Any]
     scaled: set[str]
 
     @property
     def method(self) -> str:
-        return label_row(self.table_spec, self.replicate.cell)
+        return label_row(self.table_spec, self.cell_seed.cell)
 
 
 def summarize_experiments(table_specs: Sequence[TableSpec], states: Mapping[str, str]) -> list[str]:
     """Return the lines that begin a run and a dry run. `states` says by name whether an experiment is new."""
     if not table_specs:
         return []
-    cells = [_read_cell(table, one) for table in table_specs for one in table.replicates if one.position == 0]
+    cells = [_read_cell(table, one) for table in table_specs for one in table.cell_seeds if one.position == 0]
     words: dict[str, str] = {}
     for table_spec in table_specs:
         words |= table_spec.experiment.origin.words
@@ -60,32 +60,32 @@ def summarize_experiments(table_specs: Sequence[TableSpec], states: Mapping[str,
 
 def _count_seeds(table_spec: TableSpec) -> int:
     """Return the most seeds that a cell has. An evaluated run may have other seeds than the trained rows."""
-    return max(Counter(replicate.cell for replicate in table_spec.replicates).values(), default=0)
+    return max(Counter(cell_seed.cell for cell_seed in table_spec.cell_seeds).values(), default=0)
 
 
-def _read_cell(table_spec: TableSpec, replicate: CellReplicate) -> _Cell:
-    declared = table_spec.declared[replicate.cell]
+def _read_cell(table_spec: TableSpec, cell_seed: CellSeed) -> _Cell:
+    declared = table_spec.declared[cell_seed.cell]
     # prefer the user's values, because specs omit τ = 0 and the names of augmentation presets
-    values = table_spec.cell_settings[replicate.cell] | {name: one.value for name, one in declared.overrides.items()}
+    values = table_spec.cell_settings[cell_seed.cell] | {name: one.value for name, one in declared.overrides.items()}
     values = {name: value for name, value in values.items() if name not in declared.unapplied}
-    values[EVALUATION_PREFIX + _DATASET] = replicate.evaluation.data.dataset
-    if spec := replicate.pretraining:
+    values[EVALUATION_PREFIX + _DATASET] = cell_seed.evaluation.data.dataset
+    if spec := cell_seed.pretraining:
         values[_DATASET] = spec.data.dataset
         values[_PEAK_LR] = peak_learning_rate(spec.optimizer.base_lr, spec.schedule.batch_size, spec.optimizer.name)
-    scaled = replicate.replaced if table_spec.experiment.is_packaged else replicate.converted
-    return _Cell(table_spec, replicate, values, {one.setting for one in scaled})
+    scaled = cell_seed.replaced if table_spec.experiment.is_packaged else cell_seed.converted
+    return _Cell(table_spec, cell_seed, values, {one.setting for one in scaled})
 
 
 def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterator[str]:
     """Yield the methods and their data, the hyperparameters that they share, and a line for each method's others."""
-    trained = [cell for cell in cells if cell.replicate.pretraining]
+    trained = [cell for cell in cells if cell.cell_seed.pretraining]
     if not trained:
         return
     methods: dict[str, list[_Cell]] = {}
     for cell in trained:
         methods.setdefault(cell.method, []).append(cell)
     if len(methods) > _MOST_NAMES and any(cell.table_spec.experiment.cells for cell in trained):
-        methods = {f"{len({cell.replicate.encoder_key for cell in trained})} variants": trained}
+        methods = {f"{len({cell.cell_seed.encoder_key for cell in trained})} variants": trained}
     yield f"train: {join_words(methods)} on {_list_datasets(trained, _DATASET)}"
 
     fixed = [name for name in _list_fixed(trained) if not name.startswith(EVALUATION_PREFIX)]
@@ -108,7 +108,7 @@ def _describe_training(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iter
 def _describe_sweep(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterator[str]:
     parts = []
     for setting in _list_swept(cells):
-        combinations = [cell.table_spec.declared[cell.replicate.cell].combination for cell in cells]
+        combinations = [cell.table_spec.declared[cell.cell_seed.cell].combination for cell in cells]
         if values := [combination[setting] for combination in combinations if setting in combination]:
             parts.append(f"{words.get(setting, shorten_name(setting))}={_list_values(values)}")
     if parts:
@@ -116,13 +116,13 @@ def _describe_sweep(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterato
 
 
 def _describe_evaluation(cells: Sequence[_Cell], words: Mapping[str, str]) -> Iterator[str]:
-    evaluated = [cell for cell in cells if cell.replicate.evaluation_config]
+    evaluated = [cell for cell in cells if cell.cell_seed.evaluation_config]
     if not evaluated:
         return
-    imported = [cell.method for cell in evaluated if cell.table_spec.declared[cell.replicate.cell].imported]
+    imported = [cell.method for cell in evaluated if cell.table_spec.declared[cell.cell_seed.cell].imported]
     if imported:
         yield f"encoders: {_list_names(imported)}"
-    configs = [cell.replicate.evaluation_config for cell in evaluated]
+    configs = [cell.cell_seed.evaluation_config for cell in evaluated]
     titles = [config.title for config in configs if config]
     line = f"evaluate: {_list_names(titles)} on {_list_datasets(evaluated, EVALUATION_PREFIX + _DATASET)}"
     fixed = [name for name in _list_fixed(evaluated) if name.startswith(EVALUATION_PREFIX)]

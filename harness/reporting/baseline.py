@@ -65,7 +65,7 @@ def compare_with_baseline(table_spec: TableSpec, numbers: Mapping[Place, CellNum
             by_place[cell.row, _name_further_evaluation(cell), number.metric].append(number)
 
     partners = match_baseline_rows(table_spec)
-    imported = {one.cell for one in table_spec.replicates if one.encoder.is_imported}
+    imported = {one.cell for one in table_spec.cell_seeds if one.encoder.is_imported}
     differences = []
     for number in scores:
         cell = cells[number.cell]

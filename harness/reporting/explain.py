@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
     NO_METRIC,
@@ -52,31 +52,31 @@ def explain_cell(table_spec: TableSpec, cell: str, results: Results) -> dict[str
     if table_spec.experiment.varied or table_spec.declared[cell].imported:
         whole = limit_seeds(expand_experiment(table_spec.experiment, table_spec.profile), results)
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
-    replicates = table_spec.with_cells([cell]).replicates
+    cell_seeds = table_spec.with_cells([cell]).cell_seeds
     seeds = []
-    for replicate in replicates:
-        runs = {"encoder": _describe_run(replicate.encoder_key, results, is_hidden)}
-        if replicate.evaluation_key != replicate.encoder_key:  # otherwise the cell shows pretraining metrics
-            runs["evaluation"] = _describe_run(replicate.evaluation_key, results, is_hidden)
-        marks = _list_marks(replicate, results)
-        seeds.append({"seed": replicate.seed, "state": results.seed_state(replicate), "marks": marks, "runs": runs})
+    for cell_seed in cell_seeds:
+        runs = {"encoder": _describe_run(cell_seed.encoder_key, results, is_hidden)}
+        if cell_seed.evaluation_key != cell_seed.encoder_key:  # otherwise the cell shows pretraining metrics
+            runs["evaluation"] = _describe_run(cell_seed.evaluation_key, results, is_hidden)
+        marks = _list_marks(cell_seed, results)
+        seeds.append({"seed": cell_seed.seed, "state": results.seed_state(cell_seed), "marks": marks, "runs": runs})
 
-    first = replicates[0]
+    first = cell_seeds[0]
     specs = {"encoder": asdict(first.encoder)}
     if first.evaluation_key != first.encoder_key:
         specs["evaluation"] = asdict(first.evaluation)
     return {"cell": f"{table_spec.name}:{cell}", "profile": table_spec.profile, **specs, "seeds": seeds}
 
 
-def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:
+def _list_marks(cell_seed: CellSeed, results: Results) -> list[str]:
     """Return a seed's marks over all metrics, ignoring top-5 accuracy if there are five classes or fewer."""
-    classes = dataset_facts(replicate.evaluation.data.dataset).classes
+    classes = dataset_facts(cell_seed.evaluation.data.dataset).classes
     metrics = [NO_METRIC]
-    for name in list_reported_metrics([replicate], results):
+    for name in list_reported_metrics([cell_seed], results):
         metric = find_metric(name)
         if metric and metric.chance(classes) != 100:
             metrics.append(name)
-    return list(count_marks(list(tabulate_seed(replicate, results, metrics))))
+    return list(count_marks(list(tabulate_seed(cell_seed, results, metrics))))
 
 
 def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.labels import spell_value
 from harness.config.find_files import is_file_name, short_name
 from harness.config.settings.names import shorten_name
@@ -53,9 +53,9 @@ def tabulate_results(
     """
     import pandas as pd  # noqa: PLC0415  # slow to import
 
-    seeds_by_cell = defaultdict[str, list[CellReplicate]](list)
-    for replicate in table_spec.replicates:
-        seeds_by_cell[replicate.cell].append(replicate)
+    seeds_by_cell = defaultdict[str, list[CellSeed]](list)
+    for cell_seed in table_spec.cell_seeds:
+        seeds_by_cell[cell_seed.cell].append(cell_seed)
 
     rows = []
     for cell, seeds in seeds_by_cell.items():
@@ -65,8 +65,8 @@ def tabulate_results(
         else:
             names += [*list_reported_metrics(seeds, results), *table_spec.experiment.display.metrics]
         names = [name for name in dict.fromkeys(names) if name]
-        for replicate in seeds:
-            rows += [{"experiment": table_spec.name, **row} for row in tabulate_seed(replicate, results, names)]
+        for cell_seed in seeds:
+            rows += [{"experiment": table_spec.name, **row} for row in tabulate_seed(cell_seed, results, names)]
     frame = pd.DataFrame(rows, columns=COLUMNS).astype({"value": float})
     if hidden := list_hidden_cells(table_spec, frame):
         is_hidden = frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric)
@@ -74,27 +74,27 @@ def tabulate_results(
     return frame
 
 
-def list_reported_metrics(seeds: Iterable[CellReplicate], results: Results) -> list[str]:
+def list_reported_metrics(seeds: Iterable[CellSeed], results: Results) -> list[str]:
     names: list[str] = []
-    for replicate in seeds:
-        for key in (replicate.encoder_key, replicate.evaluation_key):
+    for cell_seed in seeds:
+        for key in (cell_seed.encoder_key, cell_seed.evaluation_key):
             if record := results.record(key):
                 names += list_scores(record)
                 names += [name for name in CLASSIFIER_SCORES if outdated_flag(name) in record.flags]
     return names
 
 
-def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[str]) -> Iterator[dict[str, Any]]:
+def tabulate_seed(cell_seed: CellSeed, results: Results, metrics: Iterable[str]) -> Iterator[dict[str, Any]]:
     """Yield the value and the marks of each metric for one seed of a cell.
 
     A diverged seed has the score of random guessing, or no value if the metric has no such score.
     """
-    seed_state = results.seed_state(replicate)
-    encoder = results.record(replicate.encoder_key)
-    evaluation = results.record(replicate.evaluation_key)
+    seed_state = results.seed_state(cell_seed)
+    encoder = results.record(cell_seed.encoder_key)
+    evaluation = results.record(cell_seed.evaluation_key)
     encoder_flags = encoder.flags if encoder and results.state(encoder.key) != OUTDATED else {}
     evaluation_flags = evaluation.flags if evaluation else {}
-    has_only_evaluation_diverged = seed_state == "diverged" and results.state(replicate.encoder_key) == "done"
+    has_only_evaluation_diverged = seed_state == "diverged" and results.state(cell_seed.encoder_key) == "done"
 
     for metric in metrics:
         is_of_pretraining = metric.startswith(PRETRAIN_METRIC_PREFIX)
@@ -106,22 +106,22 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
         value = None
         if state == "done" and metric != NO_METRIC:
             value = list_scores(record).get(metric) if record else None
-            if value is None and is_of_pretraining and replicate.pretraining:
-                value = _average_last_reports(results.curve(replicate.encoder_key), metric)
+            if value is None and is_of_pretraining and cell_seed.pretraining:
+                value = _average_last_reports(results.curve(cell_seed.encoder_key), metric)
             if value is None:
                 state = NOT_RECORDED
-        elif state == "diverged" and known and not _lacks_classifier(replicate, metric):
-            value = known.chance(dataset_facts(replicate.evaluation.data.dataset).classes)
+        elif state == "diverged" and known and not _lacks_classifier(cell_seed, metric):
+            value = known.chance(dataset_facts(cell_seed.evaluation.data.dataset).classes)
         is_score = state == "done" and known is not None
         is_trivial = encoder_flags.get(trivial_flag(metric)) or evaluation_flags.get(trivial_flag(metric), False)
         yield {
-            "cell": replicate.cell,
-            "seed": replicate.seed,
+            "cell": cell_seed.cell,
+            "seed": cell_seed.seed,
             "metric": metric,
             "value": value,
             "state": state,
-            "encoder_key": replicate.encoder_key,
-            "evaluation_key": replicate.evaluation_key,
+            "encoder_key": cell_seed.encoder_key,
+            "evaluation_key": cell_seed.evaluation_key,
             "collapsed": encoder_flags.get("collapsed", False),
             "diverged": state == "diverged",
             "not_finite": is_score and value is not None and not math.isfinite(value),
@@ -130,9 +130,9 @@ def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[
         }
 
 
-def _lacks_classifier(replicate: CellReplicate, metric: str) -> bool:
+def _lacks_classifier(cell_seed: CellSeed, metric: str) -> bool:
     """Return whether a metric is the accuracy of a classifier that this pretraining does not train."""
-    spec = replicate.pretraining
+    spec = cell_seed.pretraining
     if metric == ONLINE_TOP1:
         return not (spec and spec.has_online_classifier)
     return metric in SUPERVISED_SCORES and not (spec and spec.objective.name == "supervised")
@@ -160,15 +160,15 @@ def tabulate_curves(table_spec: TableSpec, results: Results) -> pd.DataFrame:
     import pandas as pd  # noqa: PLC0415  # slow to import
 
     rows = []
-    for replicate in table_spec.replicates:
-        spec = replicate.pretraining
-        if spec is None or results.state(replicate.encoder_key) in ("pending", OUTDATED):
+    for cell_seed in table_spec.cell_seeds:
+        spec = cell_seed.pretraining
+        if spec is None or results.state(cell_seed.encoder_key) in ("pending", OUTDATED):
             continue
         images = spec.images
-        for point in results.curve(replicate.encoder_key):
+        for point in results.curve(cell_seed.encoder_key):
             epoch = point.step * spec.schedule.batch_size / images
             for metric, value in point.metrics.items():
-                rows.append((table_spec.name, replicate.cell, replicate.seed, metric, point.step, epoch, value))
+                rows.append((table_spec.name, cell_seed.cell, cell_seed.seed, metric, point.step, epoch, value))
     return pd.DataFrame(rows, columns=CURVE_COLUMNS).astype({"epoch": float, "value": float})
 
 
@@ -222,7 +222,7 @@ def score_cells(table_spec: TableSpec, frame: pd.DataFrame) -> dict[str, float]:
     A trial that was stopped early scores minus infinity. So does a cell with a diverged seed, if its
     metric has no chance level.
     """
-    metrics = {replicate.cell: replicate.validation_metric for replicate in table_spec.replicates}
+    metrics = {cell_seed.cell: cell_seed.validation_metric for cell_seed in table_spec.cell_seeds}
     is_score = frame["metric"] == frame["cell"].map(metrics)
     merits = {}
     for cell, values in frame[is_score].groupby("cell")["value"]:

@@ -202,11 +202,11 @@ def _list_running_runs(page: Page) -> list[tuple[str, float]]:
     """Return the progress of each active run, with the first cell that needs it and its diagnosis."""
     running: dict[str, tuple[str, float]] = {}
     for table_spec in page.table_specs:
-        for replicate in table_spec.replicates:
-            for key, spec in replicate.specs.items():
+        for cell_seed in table_spec.cell_seeds:
+            for key, spec in cell_seed.specs.items():
                 if key in running or key not in page.run_progress:
                     continue
-                title = f"{spec.kind} {replicate.table}:{replicate.cell} seed {replicate.seed}"
+                title = f"{spec.kind} {cell_seed.table}:{cell_seed.cell} seed {cell_seed.seed}"
                 if summary := summarize_learning(key, page.results):
                     title += f", {summary.diagnosis.describe()}"
                 running[key] = (title, page.run_progress[key])

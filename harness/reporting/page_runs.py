@@ -54,10 +54,10 @@ def collect_provenance(
     specs: dict[str, Spec] = {}
     cells: dict[str, list[dict[str, Any]]] = {}
     for table_spec in table_specs:
-        for replicate in table_spec.replicates:
-            specs |= replicate.specs
-            seed = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
-            cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed)
+        for cell_seed in table_spec.cell_seeds:
+            specs |= cell_seed.specs
+            seed = {"seed": cell_seed.seed, "encoder": cell_seed.encoder_key, "evaluation": cell_seed.evaluation_key}
+            cells.setdefault(f"{cell_seed.table}:{cell_seed.cell}", []).append(seed)
 
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
@@ -190,10 +190,10 @@ def summarize_custom_pretrainings(
     names = {table.layout.table: table.layout.cell_names() for table in tables}
     labels: dict[str, tuple[str, int]] = {}
     for table_spec in table_specs:
-        for replicate in table_spec.replicates:
-            if replicate.pretraining and replicate.cell in table_spec.row_names:
-                name = names.get(table_spec.table, {}).get(replicate.cell, replicate.cell)
-                labels.setdefault(replicate.encoder_key, (name, replicate.pretraining.seed))
+        for cell_seed in table_spec.cell_seeds:
+            if cell_seed.pretraining and cell_seed.cell in table_spec.row_names:
+                name = names.get(table_spec.table, {}).get(cell_seed.cell, cell_seed.cell)
+                labels.setdefault(cell_seed.encoder_key, (name, cell_seed.pretraining.seed))
     summaries = []
     for key, (name, seed) in labels.items():
         if summary := summarize_learning(key, results):
@@ -212,7 +212,7 @@ def collect_curves(tables: Sequence[Table], table_specs: Sequence[TableSpec], re
     """
     pretrainings: dict[str, PretrainSpec] = {}
     for table_spec in table_specs:
-        pretrainings |= {one.encoder_key: one.pretraining for one in table_spec.replicates if one.pretraining}
+        pretrainings |= {one.encoder_key: one.pretraining for one in table_spec.cell_seeds if one.pretraining}
 
     titles = list(CURVE_TITLES.values())
     lines: dict[str, dict[str, tuple[int, str]]] = {}
@@ -268,8 +268,8 @@ def _describe_cells(
     for row in table.rows:
         for cell in cells_by_group(row).values():
             seeds: list[dict[str, Any]] = []
-            for replicate in table_spec.with_cells([cell]).replicates:
-                seeds += tabulate_seed(replicate, results, [NO_METRIC])
+            for cell_seed in table_spec.with_cells([cell]).cell_seeds:
+                seeds += tabulate_seed(cell_seed, results, [NO_METRIC])
             keys = {one["seed"]: one["encoder_key"] for one in seeds if one["encoder_key"] in with_curves}
             if not keys:
                 continue

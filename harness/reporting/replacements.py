@@ -7,31 +7,31 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
-from harness.config.expansion.table_spec import CellReplicate, ReplacedSetting, describe_training
+from harness.config.expansion.table_spec import CellSeed, ReplacedSetting, describe_training
 from harness.config.experiment.custom_rows import CustomCell
 from harness.config.experiment.labels import title_dataset
 from harness.core.text import shorten_hashes
 
 
 def notable_replacements_by_method(
-    replicates: Iterable[CellReplicate], custom_cells: Mapping[str, CustomCell]
+    cell_seeds: Iterable[CellSeed], custom_cells: Mapping[str, CustomCell]
 ) -> dict[str, tuple[ReplacedSetting, ...]]:
     """Return the notable changes, treating the cells of each custom method as a separate group.
 
     Otherwise a custom method's recipe would add notes to the paper's rows. A separate note describes its scaling.
     """
-    groups: defaultdict[str, list[CellReplicate]] = defaultdict(list)
-    for replicate in replicates:
-        own = custom_cells.get(replicate.cell)
+    groups: defaultdict[str, list[CellSeed]] = defaultdict(list)
+    for cell_seed in cell_seeds:
+        own = custom_cells.get(cell_seed.cell)
         method = own.row if own and own.method else ""
-        groups[method].append(replicate)
+        groups[method].append(cell_seed)
     notable: dict[str, tuple[ReplacedSetting, ...]] = {}
     for group in groups.values():
         notable |= notable_replacements(group)
     return notable
 
 
-def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple[ReplacedSetting, ...]]:
+def notable_replacements(cell_seeds: Iterable[CellSeed]) -> dict[str, tuple[ReplacedSetting, ...]]:
     """Return for each cell the changed settings that a reader of the table must know.
 
     A profile may replace each value of the paper, such as 4096 units by 256 and tau 0.996 by 0.95. The table needs no
@@ -41,15 +41,15 @@ def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple
     - The profile changes the setting only for certain cells.
     - Most cells with the same value in the paper have a different value here.
     """
-    cells = {replicate.cell: replicate for replicate in replicates}
+    cells = {cell_seed.cell: cell_seed for cell_seed in cell_seeds}
     by_setting = defaultdict[str, dict[str, ReplacedSetting]](dict)
-    for cell, replicate in cells.items():
-        for replaced in replicate.replaced:
+    for cell, cell_seed in cells.items():
+        for replaced in cell_seed.replaced:
             by_setting[replaced.setting][cell] = replaced
     if not by_setting:
         return {}
 
-    settings = {cell: replicate.settings for cell, replicate in cells.items()}
+    settings = {cell: cell_seed.settings for cell, cell_seed in cells.items()}
     notable = defaultdict[str, tuple[ReplacedSetting, ...]](tuple)
     for setting, changed in by_setting.items():
         kinds = {cells[cell].evaluation.kind for cell in changed}  # other kinds of evaluation may lack the setting
@@ -87,9 +87,9 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
     return [tuple(cells) for identity, cells in groups.items() if identity and len(cells) > 1]
 
 
-def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
+def describe_evaluation_scale(cell_seeds: Sequence[CellSeed]) -> str:
     """Describe how the evaluations differ from the paper's, if at all, for tables without scaled-down pretraining."""
-    replaced = _list_replaced(replicates)
+    replaced = _list_replaced(cell_seeds)
     names = [one.here for one in replaced if one.setting == "evaluate.data.dataset"]
     datasets = list(dict.fromkeys(title_dataset(str(name)) for name in names))
     if len(datasets) > 1:
@@ -99,21 +99,21 @@ def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
     return "evaluated with other settings than in the paper" if replaced else ""
 
 
-def describe_scale(replicates: Sequence[CellReplicate]) -> str:
+def describe_scale(cell_seeds: Sequence[CellSeed]) -> str:
     """Describe the data and epochs with which the runs of a table are trained; return "" if all is as in the paper.
 
     If data and epochs are the same as in the paper, describe all settings that differ from the paper's.
     """
-    pretrainings = [one.pretraining for one in replicates if one.pretraining and not one.at_paper_scale]
+    pretrainings = [one.pretraining for one in cell_seeds if one.pretraining and not one.at_paper_scale]
     if not pretrainings:
         return ""
     changed = defaultdict[str, set[str]](set)
-    for replaced in _list_replaced(replicates):
+    for replaced in _list_replaced(cell_seeds):
         changed[replaced.setting].add(shorten_hashes(replaced.here))
     if not changed.keys() & {"data.dataset", "schedule.epochs"}:
         return ", ".join(f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items())
-    return describe_training(pretrainings, replicates)
+    return describe_training(pretrainings, cell_seeds)
 
 
-def _list_replaced(replicates: Sequence[CellReplicate]) -> list[ReplacedSetting]:
-    return list(chain.from_iterable(replicate.replaced for replicate in replicates))
+def _list_replaced(cell_seeds: Sequence[CellSeed]) -> list[ReplacedSetting]:
+    return list(chain.from_iterable(cell_seed.replaced for cell_seed in cell_seeds))

@@ -47,7 +47,7 @@ def keep_finished_seeds(table_spec: TableSpec, count: int, results: Results) -> 
     """Keep the first `count` seeds, plus the following seeds that have been run for every cell."""
     requested = table_spec.with_cells(list_requested_cells(table_spec))
     while count < len(table_spec.seeds):
-        states = [results.seed_state(one) for one in requested.replicates if one.position == count]
+        states = [results.seed_state(one) for one in requested.cell_seeds if one.position == count]
         if not states or "pending" in states:
             break
         count += 1
@@ -56,8 +56,8 @@ def keep_finished_seeds(table_spec: TableSpec, count: int, results: Results) -> 
 
 def restrict_to_requested(table_spec: TableSpec) -> TableSpec:
     """Return a table with only the cells and seeds that a command should run."""
-    replicates = tuple(one for one in table_spec.replicates if one.evaluation_key not in table_spec.only_shown)
-    return replace(table_spec, replicates=replicates).with_cells(list_requested_cells(table_spec))
+    cell_seeds = tuple(one for one in table_spec.cell_seeds if one.evaluation_key not in table_spec.only_shown)
+    return replace(table_spec, cell_seeds=cell_seeds).with_cells(list_requested_cells(table_spec))
 
 
 def choose_seeds(table_spec: TableSpec, results: Results) -> TableSpec:
@@ -86,7 +86,7 @@ def _add_further_seeds(table_spec: TableSpec, count: int, own: set[str], results
     full = full.with_cells(table_spec.cells)
     positions = []
     unfinished = set()
-    for one in full.replicates:
+    for one in full.cell_seeds:
         if one.position < len(table_spec.seeds):
             continue
         if own.isdisjoint(one.keys) or results.seed_state(one) not in FINISHED_STATES:
@@ -97,7 +97,7 @@ def _add_further_seeds(table_spec: TableSpec, count: int, own: set[str], results
         return table_spec
     full = full.with_first_seeds(max(positions) + 1)
     if table_spec.experiment.is_packaged:
-        finished = tuple(one for one in full.replicates if one.evaluation_key not in unfinished)
-        return replace(table_spec, seeds=full.seeds, replicates=finished)
+        finished = tuple(one for one in full.cell_seeds if one.evaluation_key not in unfinished)
+        return replace(table_spec, seeds=full.seeds, cell_seeds=finished)
     only_shown = table_spec.only_shown | unfinished
-    return replace(table_spec, seeds=full.seeds, replicates=full.replicates, only_shown=only_shown)
+    return replace(table_spec, seeds=full.seeds, cell_seeds=full.cell_seeds, only_shown=only_shown)

@@ -12,7 +12,7 @@ from typing import Any
 
 from harness.config.expansion.scale_notices import describe_unequal_lengths
 from harness.config.expansion.table_spec import (
-    CellReplicate,
+    CellSeed,
     ReplacedSetting,
     TableSpec,
     describe_conversions,
@@ -349,10 +349,10 @@ def build_table(
 
 def _add_scale(numbers: Mapping[Place, CellNumber], table_spec: TableSpec) -> dict[Place, CellNumber]:
     """Annotate each number with whether it is comparable with the paper's."""
-    replicates = table_spec.replicates
-    scaled = {one.cell for one in replicates if not one.at_paper_scale}
-    on_toy_data = {one.cell for one in replicates if one.evaluation.data.is_toy}
-    pretrained = {one.cell for one in replicates if one.pretraining}
+    cell_seeds = table_spec.cell_seeds
+    scaled = {one.cell for one in cell_seeds if not one.at_paper_scale}
+    on_toy_data = {one.cell for one in cell_seeds if one.evaluation.data.is_toy}
+    pretrained = {one.cell for one in cell_seeds if one.pretraining}
     known = {}
     for (cell, metric), number in numbers.items():
         if metric.startswith(PRETRAIN_METRIC_PREFIX) and cell not in pretrained:
@@ -400,31 +400,31 @@ def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
 
 def _add_settings(table: Table, table_spec: TableSpec) -> Table:
     """Annotate a table with how its settings differ from the paper's."""
-    replicates = table_spec.replicates
+    cell_seeds = table_spec.cell_seeds
     keys = defaultdict[str, tuple[object, ...]](tuple)
     conditions = defaultdict[str, tuple[object, ...]](tuple)
     precisions = set()
-    for replicate in replicates:
-        keys[replicate.cell] += (replicate.evaluation_key,)
-        conditions[replicate.cell] += (replicate.condition,)
-        precisions |= {getattr(spec, "precision", None) for spec in replicate.specs.values()}
+    for cell_seed in cell_seeds:
+        keys[cell_seed.cell] += (cell_seed.evaluation_key,)
+        conditions[cell_seed.cell] += (cell_seed.condition,)
+        precisions |= {getattr(spec, "precision", None) for spec in cell_seed.specs.values()}
 
-    scale_note = describe_scale(replicates)
+    scale_note = describe_scale(cell_seeds)
     datasets = {}
     if table.layout.has_paper:
-        scale_note = scale_note or describe_evaluation_scale(replicates)
-        datasets = _find_replaced_datasets(replicates)
+        scale_note = scale_note or describe_evaluation_scale(cell_seeds)
+        datasets = _find_replaced_datasets(cell_seeds)
     seeds = len(table_spec.seeds)
-    untrained = [one for one in replicates if one.encoder.initial_seed is not None]
+    untrained = [one for one in cell_seeds if one.encoder.initial_seed is not None]
     return replace(
         table,
-        imported_cells=tuple(dict.fromkeys(one.cell for one in replicates if one.encoder.is_imported)),
+        imported_cells=tuple(dict.fromkeys(one.cell for one in cell_seeds if one.encoder.is_imported)),
         untrained_probes=frozenset(one.cell for one in untrained if one.evaluation.has_untrained_baseline),
         scale_note=scale_note,
         datasets=datasets,
-        used_values=_find_used_values(table.layout, replicates),
+        used_values=_find_used_values(table.layout, cell_seeds),
         varied_settings=_find_varied_settings(table_spec),
-        replaced=notable_replacements_by_method(replicates, table_spec.custom_cells),
+        replaced=notable_replacements_by_method(cell_seeds, table_spec.custom_cells),
         same_run_cells=group_equal_cells(keys),
         same_condition_cells=group_equal_cells(conditions),
         fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,
@@ -443,22 +443,22 @@ def _find_varied_settings(table_spec: TableSpec) -> dict[str, dict[str, Any]]:
     return {setting: by_cell for setting, by_cell in values.items() if len(set(map(repr, by_cell.values()))) > 1}
 
 
-def _find_replaced_datasets(replicates: Sequence[CellReplicate]) -> dict[str, ReplacedSetting]:
+def _find_replaced_datasets(cell_seeds: Sequence[CellSeed]) -> dict[str, ReplacedSetting]:
     datasets = {}
-    for replicate in replicates:
-        scored_on = "evaluate.data.dataset" if replicate.evaluation_config else "data.dataset"
-        for replaced in replicate.replaced:
+    for cell_seed in cell_seeds:
+        scored_on = "evaluate.data.dataset" if cell_seed.evaluation_config else "data.dataset"
+        for replaced in cell_seed.replaced:
             if replaced.setting == scored_on:
-                datasets[replicate.cell] = replaced
+                datasets[cell_seed.cell] = replaced
     return datasets
 
 
-def _find_used_values(layout: TableLayout, replicates: Sequence[CellReplicate]) -> dict[tuple[str, str], Any]:
+def _find_used_values(layout: TableLayout, cell_seeds: Sequence[CellSeed]) -> dict[tuple[str, str], Any]:
     """Return the values of our runs where they differ from the row's labels, by cell and column.
 
     A setting whose value is None has no effect. Labels may be capitalised, as in `ImageNet`.
     """
-    pretrainings = {replicate.cell: replicate.pretraining for replicate in replicates}
+    pretrainings = {cell_seed.cell: cell_seed.pretraining for cell_seed in cell_seeds}
     used = {}
     for cell, (row, _) in layout.locate_cells().items():
         if pretraining := pretrainings.get(cell):
@@ -484,24 +484,24 @@ def _add_runs(table: Table, table_spec: TableSpec, results: Results) -> Table:
     changed_files: list[str] = []
     commits: dict[str, str] = {}
     packages = defaultdict[str, list[str]](list)
-    for replicate in table_spec.replicates:
+    for cell_seed in table_spec.cell_seeds:
         changed: list[str] = []
-        finished = results.finished(replicate.keys)
-        sources = results.list_sources(replicate.encoder) if finished else {}
-        evaluated = replicate.encoder_key if replicate.pretraining else next(iter(sources), replicate.encoder_key)
+        finished = results.finished(cell_seed.keys)
+        sources = results.list_sources(cell_seed.encoder) if finished else {}
+        evaluated = cell_seed.encoder_key if cell_seed.pretraining else next(iter(sources), cell_seed.encoder_key)
         for record in (*finished, *results.list_records(sources)):
-            changed += find_changed_files(record, replicate.specs | sources, results.runs)
+            changed += find_changed_files(record, cell_seed.specs | sources, results.runs)
             if isinstance(results, ResultsFile):
                 commits |= {code.commit: results.versions.get(code.commit, "") for code in record.code_versions}
-            if record.key in (evaluated, replicate.evaluation_key):
-                caveats[replicate.cell] += record.caveats + record.leaks
-            if record.key == replicate.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
-                edge_choices[replicate.cell].append(str(record.selection.get("chosen")))
+            if record.key in (evaluated, cell_seed.evaluation_key):
+                caveats[cell_seed.cell] += record.caveats + record.leaks
+            if record.key == cell_seed.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
+                edge_choices[cell_seed.cell].append(str(record.selection.get("chosen")))
             if record.state == "done":
-                packages[replicate.cell] += record.packages.split()
+                packages[cell_seed.cell] += record.packages.split()
         if changed:
             changed_files += changed
-            changed_code[replicate.cell].append(replicate.seed)
+            changed_code[cell_seed.cell].append(cell_seed.seed)
 
     layout = table.layout
     notes = [
@@ -521,7 +521,7 @@ def _add_runs(table: Table, table_spec: TableSpec, results: Results) -> Table:
         *layout.legend,
         *describe_methods(table_spec),
         *describe_unapplied_settings(table_spec),
-        *_describe_small_sets(table, table_spec.replicates),
+        *_describe_small_sets(table, table_spec.cell_seeds),
     )
     if table_spec.note:
         legend += (table_spec.note,)
@@ -539,12 +539,12 @@ def _add_runs(table: Table, table_spec: TableSpec, results: Results) -> Table:
 def _describe_accepted_code(table_spec: TableSpec, results: Results) -> Iterator[str]:
     """Yield a note for each change of code that the user has accepted, with the cells and seeds that depend on it."""
     seeds_by_statement = defaultdict[str, list[str]](list)
-    for replicate in table_spec.replicates:
-        finished = results.finished(replicate.keys)
-        sources = results.list_sources(replicate.encoder) if finished else {}
+    for cell_seed in table_spec.cell_seeds:
+        finished = results.finished(cell_seed.keys)
+        sources = results.list_sources(cell_seed.encoder) if finished else {}
         for record in (*finished, *results.list_records(sources)):
             for acceptance in record.accepted:
-                seeds_by_statement[describe_acceptance(acceptance)].append(f"{replicate.cell} seed {replicate.seed}")
+                seeds_by_statement[describe_acceptance(acceptance)].append(f"{cell_seed.cell} seed {cell_seed.seed}")
     for statement, seeds in seeds_by_statement.items():
         yield escape_controls(f"Some runs were {statement}: {'; '.join(dict.fromkeys(seeds))}.")
 
@@ -569,13 +569,13 @@ def _list_versions(pins: Sequence[str]) -> dict[str, set[str]]:
     return versions
 
 
-def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> Iterator[str]:
+def _describe_small_sets(table: Table, cell_seeds: Sequence[CellSeed]) -> Iterator[str]:
     """Yield the size of each small test split with the interval of its best accuracy, and the evaluations' notes."""
     accuracies = defaultdict[str, list[tuple[float, float]]](list)
-    for replicate in replicates:
-        name = replicate.evaluation.data.dataset
+    for cell_seed in cell_seeds:
+        name = cell_seed.evaluation.data.dataset
         is_small = dataset_facts(name).is_custom and dataset_facts(name).test_images < FEW_TEST_IMAGES
-        number = table.numbers.get((replicate.cell, replicate.test_metric))
+        number = table.numbers.get((cell_seed.cell, cell_seed.test_metric))
         if is_small and number and number.ours is not None:
             metric = get_metric(number.metric)
             if metric.guesses:  # the interval holds only for proportions: an accuracy or an error rate
@@ -585,7 +585,7 @@ def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> I
         images = dataset_facts(name).test_images
         low, high = wilson_interval(accuracy, images)
         yield f"Only {images} test images in {name}: {accuracy:.1f} has a {INTERVAL_NAME} of {low:.1f} to {high:.1f}."
-    notes = [one.evaluation_config.note for one in replicates if one.evaluation_config]
+    notes = [one.evaluation_config.note for one in cell_seeds if one.evaluation_config]
     yield from filter(None, dict.fromkeys(notes))
 
 

@@ -16,13 +16,13 @@ from harness.tracking.results import Results
 
 def require_validation_scores(table_spec: TableSpec, cells: Collection[str], choice: str, remedy: str) -> None:
     """Raise ConfigError if one of these cells has no validation score; `choice` is what the scores should select."""
-    for replicate in table_spec.replicates:
-        config = replicate.evaluation_config
-        if config is None or replicate.cell not in cells or replicate.validation_metric:
+    for cell_seed in table_spec.cell_seeds:
+        config = cell_seed.evaluation_config
+        if config is None or cell_seed.cell not in cells or cell_seed.validation_metric:
             continue
-        problem = f"{replicate.test_metric} has no validation score to choose {choice}"
+        problem = f"{cell_seed.test_metric} has no validation score to choose {choice}"
         if config.has_validation:
-            problem += f", because it trains on {replicate.evaluation.data.train}"
+            problem += f", because it trains on {cell_seed.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"
         raise table_spec.experiment.error("evaluate", f"{problem}; {remedy}")
 

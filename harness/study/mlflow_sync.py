@@ -117,7 +117,7 @@ def _has_begun(table_spec: TableSpec, results: Results) -> bool:
     """Return whether there is anything to send. The evaluation of a diverged encoder has a result, but no run."""
     if results.list_records(table_spec.runs()):
         return True
-    return any(results.seed_state(replicate) == "diverged" for replicate in table_spec.replicates)
+    return any(results.seed_state(cell_seed) == "diverged" for cell_seed in table_spec.cell_seeds)
 
 
 def _sync(mlflow: Mlflow, table_specs: Sequence[TableSpec], results: Results, site: Site) -> dict[str, Copy]:
@@ -207,11 +207,11 @@ class BackgroundSync:
         states = {key: records[key].state if key in records else None for key in polled}
         due = {key for key, state in states.items() if self._polls[key, state] % self._periods[key] == 0}
         for defined, table_spec in zip(self._definitions, self._table_specs, strict=True):
-            for replicate in table_spec.replicates:
+            for cell_seed in table_spec.cell_seeds:
                 if self._stop.is_set():
                     return
-                if not due.isdisjoint(replicate.keys):
-                    asked = replace(table_spec, replicates=(replicate,))
+                if not due.isdisjoint(cell_seed.keys):
+                    asked = replace(table_spec, cell_seeds=(cell_seed,))
                     self._mlflow.send_rows(defined, asked, self._site.runs, self._warn_once)
         self._polls.update(states.items())
         for key in polled:

@@ -195,8 +195,8 @@ def _list_tables(owner: Owner) -> list[Owner]:
 
 
 def _list_used_runs(table_spec: TableSpec) -> set[str]:
-    references = [one.reference.run for one in table_spec.replicates if one.reference]
-    return set(references).union(*(one.keys for one in table_spec.replicates))
+    references = [one.reference.run for one in table_spec.cell_seeds if one.reference]
+    return set(references).union(*(one.keys for one in table_spec.cell_seeds))
 
 
 def _read_sources(runs: RunsFolder, key: str) -> set[str]:

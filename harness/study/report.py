@@ -133,7 +133,7 @@ def _shown_runs(resolved: ResolvedStudy, results: Results) -> dict[str, TableSpe
     for name, table_spec in shown.items():
         cells = list_requested_cells(table_spec)
         if len(cells) < len(table_spec.cells):
-            cells += [one.cell for one in table_spec.replicates if results.seed_state(one) in FINISHED_STATES]
+            cells += [one.cell for one in table_spec.cell_seeds if results.seed_state(one) in FINISHED_STATES]
             shown[name] = table_spec.with_cells(cells)
     return shown
 

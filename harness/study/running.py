@@ -143,7 +143,7 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
     missing = {run.key for run in plan.missing}
     tables = set()
     for table_spec in plan.table_specs:
-        cells = {replicate.cell for replicate in table_spec.replicates if replicate.evaluation_key not in missing}
+        cells = {cell_seed.cell for cell_seed in table_spec.cell_seeds if cell_seed.evaluation_key not in missing}
         if cells == set(table_spec.cells):
             tables.add(table_spec.table)
     return tables

@@ -74,7 +74,7 @@ def _choose_winners(trials: TableSpec, results: Results) -> dict[str, str]:
     winners = {}
     for cells in trials.group_cells_by_row():
         row = trials.declared[cells[0]].row
-        if any(results.seed_state(one) not in ENDED_STATUSES for one in trials.with_cells(cells).replicates):
+        if any(results.seed_state(one) not in ENDED_STATUSES for one in trials.with_cells(cells).cell_seeds):
             problem = f"the best trials of {trials.name} are not known until all its trials have ended"
             raise ConfigError(problem, f"`harness run {trials.name} --profile {trials.profile}` runs them")
         if not math.isfinite(scores.get(found[row], math.nan)):
@@ -86,10 +86,10 @@ def _choose_winners(trials: TableSpec, results: Results) -> dict[str, str]:
 def _describe_search(search: SearchConfig, trials: TableSpec) -> str:
     """Describe the number of distinct trials per method, the search ranges, and how the best trials were selected."""
     keys: dict[str, dict[str, str]] = {}  # by method and cell; one for each cell, however many seeds it has
-    for replicate in trials.replicates:
-        cell = trials.declared[replicate.cell]
-        if cell.trial or replicate.pretraining:
-            keys.setdefault(title_row(trials.experiment, cell), {})[cell.name] = replicate.evaluation_key
+    for cell_seed in trials.cell_seeds:
+        cell = trials.declared[cell_seed.cell]
+        if cell.trial or cell_seed.pretraining:
+            keys.setdefault(title_row(trials.experiment, cell), {})[cell.name] = cell_seed.evaluation_key
     counts = [f"{pluralize(len(set(own.values())), 'trial')} for {method}" for method, own in keys.items()]
     titles = title_settings(trials.experiment, search.over)
     ranges = _describe_ranges(parse_search_space(search.over), titles)
@@ -132,7 +132,7 @@ def describe_later_runs(experiment: Experiment, trials: TableSpec) -> list[str]:
     """Describe the runs of a search that cannot be planned yet, because they depend on the search results."""
     if experiment.search is None:
         return []
-    rows = {trials.declared[one.cell].row for one in trials.replicates if one.pretraining}
+    rows = {trials.declared[one.cell].row for one in trials.cell_seeds if one.pretraining}
     count = experiment.seed_count or experiment.search.seeds
     winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(count, 'new seed')}"
     return [f"{experiment.name}: This estimate excludes rerunning {winners}."]

@@ -16,7 +16,7 @@ def refuse_useless_snapshots(table_specs: Sequence[TableSpec]) -> None:
     requesting = [one for one in table_specs if one.experiment.snapshot_every]
     lengths = []
     for table_spec in requesting:
-        pretrainings = [one.pretraining for one in table_spec.replicates if one.pretraining]
+        pretrainings = [one.pretraining for one in table_spec.cell_seeds if one.pretraining]
         if any(map(table_spec.list_snapshot_epochs, pretrainings)):
             return
         lengths += [spec.schedule.epochs for spec in pretrainings]

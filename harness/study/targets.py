@@ -564,7 +564,7 @@ def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
     kept = [name for name in encoders if name not in lacking]
     if not lacking or not (kept or "methods" in changes):
         return changes
-    evaluations = [one.evaluation_config for one in expand_experiment(base, PAPER_PROFILE).replicates]
+    evaluations = [one.evaluation_config for one in expand_experiment(base, PAPER_PROFILE).cell_seeds]
     if not any(evaluation and evaluation.needs_feature_maps for evaluation in evaluations):
         return changes
     print_notice(f"no row for {join_words(lacking)} in {base.name}: the dense tasks need the feature maps of a ResNet")
@@ -621,15 +621,15 @@ def _check_source_seeds(table_spec: TableSpec) -> None:
 
 def _check_batches(table_spec: TableSpec) -> None:
     """Raise ConfigError if a batch would contain duplicate images, or a run would end before its first step."""
-    for replicate in table_spec.replicates:
-        spec = replicate.pretraining
+    for cell_seed in table_spec.cell_seeds:
+        spec = cell_seed.pretraining
         if spec is not None and dataset_facts(spec.data.dataset).is_custom and spec.images < spec.global_batch_size:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
             remedy = "add images"
             if spec.images > 1:
                 remedy += f", or use a batch size of at most {spec.images} (--set schedule.batch_size)"
             raise ConfigError(f"{problem}, fewer than the batch size of {spec.global_batch_size}", remedy)
-        for run in filter(None, (spec, replicate.evaluation, *replicate.candidates)):
+        for run in filter(None, (spec, cell_seed.evaluation, *cell_seed.candidates)):
             if 0 < run.updates < 1:
                 problem = f"the {run.kind} run sees fewer images in total than one batch of {run.global_batch_size}"
-                raise ConfigError(f"cell '{replicate.cell}': {problem}", "reduce the batch size, or train longer")
+                raise ConfigError(f"cell '{cell_seed.cell}': {problem}", "reduce the batch size, or train longer")

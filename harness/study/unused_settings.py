@@ -35,7 +35,7 @@ def refuse_unused_settings(table_spec: TableSpec, methods: Collection[str], runs
     defaults = list_defaults(PretrainSpec)
     applied: set[str] = set()
     problems: dict[str, str] = {}  # the setting of each message
-    pretrainings = {one.cell: one.pretraining for one in table_spec.replicates if one.pretraining}
+    pretrainings = {one.cell: one.pretraining for one in table_spec.cell_seeds if one.pretraining}
     for name, spec in pretrainings.items():
         cell = table_spec.declared[name]
         stated = cell.asked

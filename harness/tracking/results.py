@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.core.text import print_notice
@@ -117,26 +117,26 @@ class Results:
         """Return the records of the runs that are done or have diverged, and are not outdated."""
         return [record for record in self.list_records(keys) if self.state(record.key) in FINISHED_STATES]
 
-    def seed_state(self, replicate: CellReplicate) -> str:
+    def seed_state(self, cell_seed: CellSeed) -> str:
         """Return one state for all runs of a cell's seed: done, diverged, stopped, failed, outdated or pending."""
-        evaluation = self.state(replicate.evaluation_key)
-        encoder = self.state(replicate.encoder_key)
+        evaluation = self.state(cell_seed.evaluation_key)
+        encoder = self.state(cell_seed.encoder_key)
         for state in (evaluation, encoder):
             if state in ("failed", "diverged", "stopped"):
                 return state
         # a diverged candidate is not a failure, because another candidate can be chosen
-        if evaluation == "pending" and "failed" in map(self.state, replicate.keys):
+        if evaluation == "pending" and "failed" in map(self.state, cell_seed.keys):
             return "failed"
-        if OUTDATED in (evaluation, encoder) or self._has_lost_encoder(replicate):
+        if OUTDATED in (evaluation, encoder) or self._has_lost_encoder(cell_seed):
             return OUTDATED
         return "done" if evaluation == "done" else "pending"
 
-    def _has_lost_encoder(self, replicate: CellReplicate) -> bool:
+    def _has_lost_encoder(self, cell_seed: CellSeed) -> bool:
         """Return whether the evaluation of another experiment's run was retired together with that run."""
-        record = self.record(replicate.evaluation_key)
+        record = self.record(cell_seed.evaluation_key)
         if record is None or record.state != "retired" or record.is_retired_alone:
             return False
-        return replicate.reference is replicate.encoder
+        return cell_seed.reference is cell_seed.encoder
 
     def curve(self, key: str) -> list[MetricPoint]:
         """Return the metrics that a run has reported during training, in order."""

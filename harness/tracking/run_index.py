@@ -27,10 +27,10 @@ def add_to_index(home: Path, table_spec: TableSpec) -> None:
     file = index_file(home, table_spec.profile, table_spec.name)
     try:
         index = _read_index_file(file)
-        for replicate in table_spec.replicates:
-            name = f"{replicate.cell}:{replicate.seed}"
+        for cell_seed in table_spec.cell_seeds:
+            name = f"{cell_seed.cell}:{cell_seed.seed}"
             keys = list(index.get(name, ()))
-            for key, spec in replicate.specs.items():
+            for key, spec in cell_seed.specs.items():
                 if isinstance(spec, RunSpec) and key not in keys:  # an imported encoder belongs to no experiment
                     keys.append(key)
             index[name] = tuple(keys)

@@ -46,7 +46,7 @@ def test_clean_by_name_keeps_pretraining_runs(name: str, runs: RunsFolder, write
     """Check that the name of a table or a cell deletes only evaluations, since other tables may need the encoder."""
     table = expand_table("5b", "laptop", seeds=1, cell="byol")
     add_to_index(read_site().home, table)  # as `harness run` does
-    (byol,) = table.replicates
+    (byol,) = table.cell_seeds
     write(byol.encoder, "done")
     write(byol.evaluation, "done")
     clean(name, "--yes")

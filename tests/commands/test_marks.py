@@ -47,10 +47,10 @@ def marked_home(
         table["seeds"] = list(range(len(CAUSES) + 1))
     with edit_yaml(own_checkout / "experiments" / "profiles" / "laptop.yaml") as profile:
         del profile["seeds"]
-    for replicate, name in zip(expand_table("5b", "laptop", cell="byol").replicates, [*CAUSES, ""], strict=True):
-        write_spec(runs, replicate.encoder)
-        write(replicate.encoder, "done", flags={"collapsed": name == "collapsed"})
-        write(replicate.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
+    for cell_seed, name in zip(expand_table("5b", "laptop", cell="byol").cell_seeds, [*CAUSES, ""], strict=True):
+        write_spec(runs, cell_seed.encoder)
+        write(cell_seed.encoder, "done", flags={"collapsed": name == "collapsed"})
+        write(cell_seed.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
     return own_checkout
 
 
@@ -79,9 +79,9 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
 def test_only_the_notes_mention_the_edge_of_an_untrained_encoders_probe(
     marked_home: Path, runs: RunsFolder, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
-    replicate = expand_table("extras", "laptop", 1, "random_encoder").replicates[0]
-    write_spec(runs, replicate.encoder)
-    write(replicate.evaluation, "done", results={TOP1: 80.0}, **CAUSES["grid_edge"])
+    cell_seed = expand_table("extras", "laptop", 1, "random_encoder").cell_seeds[0]
+    write_spec(runs, cell_seed.encoder)
+    write(cell_seed.evaluation, "done", results={TOP1: 80.0}, **CAUSES["grid_edge"])
     assert main(["report", "extras", "--seeds", "1"]) == 0
     assert MEANINGS["grid_edge"] not in capfd.readouterr().out
     (notes,) = marked_home.rglob("tableextras.notes.md")
@@ -109,10 +109,10 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     trivial: bool,
 ) -> None:
     """Check that all outputs agree on a good seed whose top-5 cannot be wrong; that number itself keeps its mark."""
-    replicate = expand_table("5b", "laptop", cell="simclr").replicates[0]
-    write_spec(runs, replicate.encoder)
-    write(replicate.encoder, "done")
-    write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
+    cell_seed = expand_table("5b", "laptop", cell="simclr").cell_seeds[0]
+    write_spec(runs, cell_seed.encoder)
+    write(cell_seed.encoder, "done")
+    write(cell_seed.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
     monkeypatch.setattr("harness.reporting.explain.dataset_facts", lambda _name: SimpleNamespace(classes=classes))
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
     assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]

@@ -35,19 +35,19 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def finished(home: Path) -> str:
     """Write the record of Table 5b's first pretraining, which took 100 hours on an H100; return its key."""
-    replicate = expand_table("5b", "imagenet").replicates[0]
+    cell_seed = expand_table("5b", "imagenet").cell_seeds[0]
     record = Record(
-        key=replicate.encoder_key,
+        key=cell_seed.encoder_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(replicate.encoder),
+        spec=to_json_value(cell_seed.encoder),
         commit="",
         environment={"device": "NVIDIA H100 80GB HBM3"},
         started_unix_s=1.0,
         cost={"worker_s": 360_000.0},
     )
     RunsFolder(home / "runs").write(record)
-    return replicate.encoder_key
+    return cell_seed.encoder_key
 
 
 def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[str]:

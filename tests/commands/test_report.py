@@ -93,11 +93,11 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     keys = set()
     for cell in ("byol", "simclr"):
-        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
-        write(replicate.encoder, "done", code=code_digest(replicate.pretraining))
-        code = "0" * 16 if cell == "byol" else code_digest(replicate.evaluation)
-        write(replicate.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
-        keys |= set(replicate.keys)
+        (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
+        write(cell_seed.encoder, "done", code=code_digest(cell_seed.pretraining))
+        code = "0" * 16 if cell == "byol" else code_digest(cell_seed.evaluation)
+        write(cell_seed.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
+        keys |= set(cell_seed.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
     built = tmp_path / "tables" / "built"
@@ -234,9 +234,9 @@ def test_advice_is_printed_but_never_typeset(
 @pytest.mark.slow
 @pytest.mark.usefixtures("installation", "without_mlflow")
 def test_the_findings_do_not_repeat_the_warning_of_a_table(write: Callable[..., Record]) -> None:
-    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
-    write(replicate.encoder, "done")
-    write(replicate.evaluation, "done", results={replicate.test_metric: 90.0}, flags={"grid_edge": True})
+    (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
+    write(cell_seed.encoder, "done")
+    write(cell_seed.evaluation, "done", results={cell_seed.test_metric: 90.0}, flags={"grid_edge": True})
     for targets in (["findings"], ["findings", "5b"]):
         lines = Study(targets, seeds=1).report().lines
         assert sum(mentions(line, "table5b", MEANINGS["grid_edge"]) for line in lines) == 1

@@ -41,7 +41,7 @@ def test_only_running_runs_are_shown_with_their_cell_profile_and_progress(
     write: Callable[..., Record], hold: Callable[[str], Attempt], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", "5b", "--profile", "imagenet"]) == 2
-    first, second, _ = expand_table("5b", "imagenet", cell="simclr").replicates
+    first, second, _ = expand_table("5b", "imagenet", cell="simclr").cell_seeds
     write(first.encoder, "done")
     assert first.encoder_key not in " ".join(read_overview(capsys))
     attempt = hold(write(second.encoder, "running").key)

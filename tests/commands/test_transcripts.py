@@ -42,11 +42,11 @@ DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective
 
 def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
     """Mock Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
-    replicates = [one for table_spec in plan.table_specs for one in table_spec.replicates]
-    for place, replicate in enumerate(replicates):
-        choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
+    cell_seeds = [one for table_spec in plan.table_specs for one in table_spec.cell_seeds]
+    for place, cell_seed in enumerate(cell_seeds):
+        choice = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
         for run in plan.missing:
-            if run.key not in replicate.keys:
+            if run.key not in cell_seed.keys:
                 continue
             record = Record(
                 key=run.key,
@@ -56,7 +56,7 @@ def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
                 commit="test",
                 environment={},
                 started_unix_s=0.0,
-                results=DIAGNOSTICS if run.spec.is_pretraining else {replicate.test_metric: 90.0 - place},
+                results=DIAGNOSTICS if run.spec.is_pretraining else {cell_seed.test_metric: 90.0 - place},
                 selection={} if run.spec.is_pretraining else choice,
                 cost={"wall_s": 10.0, "update_s": 0.5},
             )

@@ -12,7 +12,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.specs.kinds import find_kinds
@@ -49,7 +49,7 @@ def write(name: str, text: str, extends: str = BYOL) -> str:
 
 def expand(*targets: str, **options: Any) -> dict[str, Any]:
     (table,) = Study(targets, seeds=1, **options).resolved.table_specs
-    return {replicate.cell: replicate for replicate in table.replicates}
+    return {cell_seed.cell: cell_seed for cell_seed in table.cell_seeds}
 
 
 def first(*targets: str, **options: Any) -> Any:
@@ -154,8 +154,8 @@ def nest(values: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.slow
 @pytest.mark.parametrize(("evaluation", "name"), list(list_all_settings()))
 def test_every_setting_has_the_same_effect_in_a_file_as_with_set(evaluation: str, name: str) -> None:
-    def find_spec(replicate: CellReplicate) -> Any:
-        return replicate.evaluation_config if evaluation else replicate.encoder
+    def find_spec(cell_seed: CellSeed) -> Any:
+        return cell_seed.evaluation_config if evaluation else cell_seed.encoder
 
     prefix = "evaluate." if evaluation else ""
     options: dict[str, Any] = {"evaluate": evaluation or "none", "method": WITH_METHOD.get(name), "test": "all"}
@@ -193,9 +193,9 @@ def test_a_recipe_accepts_the_names_that_set_accepts(text: str, values: dict[str
 def test_evaluations_and_views_files_accept_these_names_too() -> None:
     write("probe.yaml", "lr: 1e-2\nbatch_size: 32\nflip_prob: 0.25", "linear_imagenet")
     write("views.yaml", "hue: 3e-1\nsecond: {blur_prob: 0.7}", "byol")
-    replicate = first(write("mine.yaml", "augmentations: views.yaml"), evaluate="probe.yaml")
-    probe = replicate.evaluation
-    views = replicate.encoder.data.views
+    cell_seed = first(write("mine.yaml", "augmentations: views.yaml"), evaluate="probe.yaml")
+    probe = cell_seed.evaluation
+    views = cell_seed.encoder.data.views
     assert (probe.learning_rates, probe.batch_size, probe.data.flip_prob) == ((0.01,), 32, 0.25)
     assert (views.first.hue, views.second.hue, views.second.blur_prob) == (0.3, 0.3, 0.7)
 
@@ -212,9 +212,9 @@ def write_method(recipe: dict[str, Any]) -> str:
 
 def test_the_recipe_of_a_method_accepts_short_names() -> None:
     recipe = {"batch_size": 512, "local.crop_scale": (0.1, 0.2), "augmentations": "dino", "linear.batch_size": 64}
-    replicate = first(write_method(recipe), profile="imagenet")
-    spec = replicate.encoder
-    assert (spec.global_batch_size, spec.bn_batch_size, replicate.evaluation.batch_size) == (512, 512, 64)
+    cell_seed = first(write_method(recipe), profile="imagenet")
+    spec = cell_seed.encoder
+    assert (spec.global_batch_size, spec.bn_batch_size, cell_seed.evaluation.batch_size) == (512, 512, 64)
     assert spec.data.views.further["local"].crop_scale == (0.1, 0.2)
 
 
@@ -304,8 +304,8 @@ def test_a_standalone_recipe_can_use_short_names_and_omit_irrelevant_settings() 
 )
 def test_the_evaluation_takes_the_dataset_and_image_size(evaluation: str, dataset: str, source: str) -> None:
     options: dict[str, Any] = {"set": {"dataset": "cifar10", "image_size": 32}} if source == "option" else {}
-    replicates = expand(BYOL if options else write("mine.yaml", CIFAR), evaluate=evaluation, **options)
-    evaluated = {(one.evaluation.data.dataset, one.evaluation.data.image_size) for one in replicates.values()}
+    cell_seeds = expand(BYOL if options else write("mine.yaml", CIFAR), evaluate=evaluation, **options)
+    evaluated = {(one.evaluation.data.dataset, one.evaluation.data.image_size) for one in cell_seeds.values()}
     assert evaluated == {(dataset, 32)}
 
 
@@ -318,8 +318,8 @@ def test_the_dataset_of_an_evaluation_can_still_be_chosen() -> None:
 
 @pytest.mark.slow
 def test_each_dataset_of_a_grid_is_evaluated_on_itself_also_for_an_imported_encoder() -> None:
-    replicates = expand(BYOL, grid={"dataset": ["cifar10", "cifar100"]}, encoder=WEIGHTS["model.weights"])
-    assert [one.evaluation.data.dataset for one in replicates.values()] == 2 * ["cifar10"] + 2 * ["cifar100"]
+    cell_seeds = expand(BYOL, grid={"dataset": ["cifar10", "cifar100"]}, encoder=WEIGHTS["model.weights"])
+    assert [one.evaluation.data.dataset for one in cell_seeds.values()] == 2 * ["cifar10"] + 2 * ["cifar100"]
 
 
 # Comparisons
@@ -330,8 +330,8 @@ def test_each_dataset_of_a_grid_is_evaluated_on_itself_also_for_an_imported_enco
 def test_a_built_in_table_overrides_the_epochs_and_dataset_of_a_recipe(recipe: str, profile: str) -> None:
     write("mine.yaml", f"{CIFAR}epochs: 7")
     write("full.yaml", COMPLETE, "")
-    replicates = expand("1a", method=recipe, profile=profile)
-    row, byol = replicates[f"custom.{Path(recipe).stem}"], replicates["byol"]
+    cell_seeds = expand("1a", method=recipe, profile=profile)
+    row, byol = cell_seeds[f"custom.{Path(recipe).stem}"], cell_seeds["byol"]
     assert (row.encoder.schedule.epochs, row.encoder.images) == (byol.encoder.schedule.epochs, byol.encoder.images)
     assert row.evaluation.data.dataset == byol.evaluation.data.dataset
     study = Study("1a", method=recipe, profile=profile)
@@ -440,7 +440,7 @@ def test_a_queued_job_keeps_literal_values() -> None:
     study = Study(write("mine.yaml", "epochs: 1000"))
     with open_job(write_job(study.resolved, study.site.home)) as queued:
         (table,) = Study(queued.request).resolved.table_specs
-    assert table.replicates[0].settings["schedule.epochs"] == 1000
+    assert table.cell_seeds[0].settings["schedule.epochs"] == 1000
 
 
 def test_a_new_experiment_keeps_its_literal_values_when_it_is_saved() -> None:

@@ -157,7 +157,7 @@ def _redrawn(draw: st.DrawFn, value: Any) -> Any:
 
 BASES: list[Spec] = [
     *expand_table("5b", "laptop", 1).encoders().values(),
-    expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation,
+    expand_table("5b", "imagenet", 1, "byol").cell_seeds[0].evaluation,
 ]
 
 

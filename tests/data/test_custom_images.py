@@ -314,14 +314,14 @@ def test_tables_can_name_custom_datasets(
     assert main(["prepare", "mine", "--check"]) == main(["prepare"]) == 0
     assert tells(capsys.readouterr().out.splitlines(), "mine", 60, 3)
     forget_datasets()  # like a new process
-    replicates = [one for one in expand_table("mine", "laptop").replicates if one.cell != "untrained"]
+    cell_seeds = [one for one in expand_table("mine", "laptop").cell_seeds if one.cell != "untrained"]
     facts = dataset_facts("mine")
-    for replicate in replicates:
-        for spec in replicate.specs.values():
+    for cell_seed in cell_seeds:
+        for spec in cell_seed.specs.values():
             assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
-    assert [replicate.evaluation.kind for replicate in replicates] == ["linear", "logistic", "choice"]
+    assert [cell_seed.evaluation.kind for cell_seed in cell_seeds] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
-    write(replicates[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
+    write(cell_seeds[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
     assert len(measured_speeds(runs, machine)) == 1
     forget_datasets()
     assert measured_speeds(runs, machine) == {}

@@ -146,7 +146,7 @@ def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: in
 
     This is the case at `laptop`, where encoders are pretrained on digits and then see coloured scenes.
     """
-    declared = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
+    declared = expand_table("4a", "laptop", 1, "byol_detection").cell_seeds[0].evaluation
     assert isinstance(declared, DetectionSpec)
     torch.manual_seed(5)
     encoder = ResNet("resnet_tiny")

@@ -181,7 +181,7 @@ def test_a_dataset_without_classes_or_validation_images(digits: Dataset) -> None
     ],
 )
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
-    specs = {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates}
+    specs = {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).cell_seeds}
     known = read_network_costs()
     # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
     for spec in specs:

@@ -229,13 +229,13 @@ def test_heads_start_with_equal_weights(spec: LinearSpec, digits: Dataset) -> No
 def test_the_training_views(digits: Dataset, changed: bool) -> None:
     """Check the training views, both with crops and flips only and with all augmentations of pretraining."""
     table, cell = ("7", "r50x1_aug") if changed else ("5b", "byol")
-    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
-    assert isinstance(replicate.evaluation, LinearSpec)
-    assert isinstance(replicate.encoder, PretrainSpec)
-    task = begun(replicate.evaluation, digits)
+    cell_seed = expand_table(table, "laptop", 1, cell).cell_seeds[0]
+    assert isinstance(cell_seed.evaluation, LinearSpec)
+    assert isinstance(cell_seed.encoder, PretrainSpec)
+    task = begun(cell_seed.evaluation, digits)
     features, labels = next(task.feed(0))
     task.close()
-    spec, pretraining = replicate.evaluation, replicate.encoder.data.views.first
+    spec, pretraining = cell_seed.evaluation, cell_seed.encoder.data.views.first
     view = replace(pretraining, crop_scale=spec.data.crop_scale, flip_prob=spec.data.flip_prob)
     if not changed:
         view = replace(view, color_jitter_prob=0.0, grayscale_prob=0.0, blur_prob=0.0, solarize_prob=0.0)

@@ -31,9 +31,9 @@ from tests.support.messages import mentions, raises_naming
 
 
 def _specs() -> tuple[ChoiceSpec, FinetuneSpec]:
-    replicate = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").replicates[0]
-    assert isinstance(replicate.evaluation, ChoiceSpec)
-    return replicate.evaluation, replicate.candidates[0]
+    cell_seed = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").cell_seeds[0]
+    assert isinstance(cell_seed.evaluation, ChoiceSpec)
+    return cell_seed.evaluation, cell_seed.candidates[0]
 
 
 SPEC, CANDIDATE = _specs()
@@ -184,7 +184,7 @@ def test_only_scores_that_rise_towards_an_open_edge_are_flagged(
 )
 def test_weight_decays_that_are_divided_by_the_rate(best: tuple[float, float], flagged: bool) -> None:
     """Check the grid of Table 3, in which the largest decay of a middle rate is not the largest of all candidates."""
-    spec = expand_table("2a", "laptop", seeds=1).replicates[0].candidates[0]
+    spec = expand_table("2a", "laptop", seeds=1).cell_seeds[0].candidates[0]
     assert isinstance(spec, FinetuneSpec)
     grid = [(rate, decay) for rate in (0.001, 0.01, 0.1) for decay in (0.0, 1e-4, 1e-3)]
     names = candidate_names([replace(spec, learning_rate=rate, weight_decay=decay / rate) for rate, decay in grid])

@@ -58,7 +58,7 @@ def test_several_classes_in_an_image(voc: Dataset, spec: LinearSpec) -> None:
 @pytest.mark.slow
 def test_all_background(data: Path) -> None:
     """Check the mean intersection over union of a mask that is all background against scikit-learn."""
-    spec = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0].candidates[0]
+    spec = expand_table("4a", "laptop", 1, "byol_segmentation").cell_seeds[0].candidates[0]
     assert isinstance(spec, SegmentationSpec)
     dataset = open_for(spec, data)
     scenes = DenseLoader(dataset, "test", 1)
@@ -70,7 +70,7 @@ def test_all_background(data: Path) -> None:
 
 
 def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
-    spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
+    spec = expand_table("4b", "laptop", 1, "byol").cell_seeds[0].evaluation
     assert isinstance(spec, DepthSpec)
     dataset = open_for(spec, data)
     depths = {}

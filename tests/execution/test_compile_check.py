@@ -62,10 +62,10 @@ def list_verdicts(runs: RunsFolder) -> list[Path]:
 
 def write_evaluation(runs: RunsFolder, table: str, kind: str, **settings: Any) -> str:
     """Write the specs of a table's first evaluation of this kind and of its encoder, and return the former's key."""
-    for replicate in expand_table(table, "laptop", seeds=1).replicates:
-        for spec in (*replicate.candidates, replicate.evaluation):
+    for cell_seed in expand_table(table, "laptop", seeds=1).cell_seeds:
+        for spec in (*cell_seed.candidates, cell_seed.evaluation):
             if spec.kind == kind:
-                write_spec(runs, replicate.encoder)
+                write_spec(runs, cell_seed.encoder)
                 return write_spec(runs, replace(spec, **settings))
     raise AssertionError(f"Table {table} has no {kind}")
 

@@ -67,11 +67,11 @@ def small(spec: Spec) -> Spec:
 
 def runs_of(kind: str) -> list[Spec]:
     """Return the runs with which one kind of run is tested, in the order of their execution."""
-    (replicate,) = expand_table(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).replicates
-    if not isinstance(replicate.evaluation, ChoiceSpec):
-        return [small(replicate.encoder if kind in PRETRAININGS else replicate.evaluation)]
-    tried = [small(one) for one in replicate.candidates[:2]]
-    chosen = replace(replicate.evaluation, subject=run_key(SUBJECT), candidates=tuple(run_key(one) for one in tried))
+    (cell_seed,) = expand_table(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).cell_seeds
+    if not isinstance(cell_seed.evaluation, ChoiceSpec):
+        return [small(cell_seed.encoder if kind in PRETRAININGS else cell_seed.evaluation)]
+    tried = [small(one) for one in cell_seed.candidates[:2]]
+    chosen = replace(cell_seed.evaluation, subject=run_key(SUBJECT), candidates=tuple(run_key(one) for one in tried))
     return [*tried, chosen]
 
 

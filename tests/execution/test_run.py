@@ -101,7 +101,7 @@ def test_a_run_resumed_under_another_commit_names_both(runs: RunsFolder, place: 
 def test_a_supervised_pretraining_has_the_accuracy_that_scikit_learn_counts(
     runs: RunsFolder, place: RunContext, tiny: Tiny
 ) -> None:
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
     record = execute_run(write_spec(runs, subject), place)
@@ -134,13 +134,13 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
 
 @pytest.mark.slow
 def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFolder, place: RunContext) -> None:
-    replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
-    encoder = replace(replicate.encoder, seed=3)
+    cell_seed = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").cell_seeds[0]
+    encoder = replace(cell_seed.encoder, seed=3)
     write_spec(runs, encoder)
-    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in replicate.candidates[::2])
-    assert isinstance(replicate.evaluation, ChoiceSpec)
+    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in cell_seed.candidates[::2])
+    assert isinstance(cell_seed.evaluation, ChoiceSpec)
     keys = (run_key(first), run_key(second))
-    choice = replace(replicate.evaluation, subject=run_key(encoder), candidates=keys)
+    choice = replace(cell_seed.evaluation, subject=run_key(encoder), candidates=keys)
     key = write_spec(runs, choice)
     write_spec(runs, first)
     with raises_naming(RuntimeError, keys[0]):
@@ -165,25 +165,25 @@ def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFol
 
 def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
     """Return a supervised pretraining that has the same network as a fine-tuning, for use as argument of `_top1`."""
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     assert subject.data.image_size == spec.data.image_size
     return subject
 
 
 def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
-    replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
-    write_spec(runs, replicate.encoder)
-    good = replace(replicate.candidates[0], epochs=1)
+    cell_seed = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").cell_seeds[0]
+    write_spec(runs, cell_seed.encoder)
+    good = replace(cell_seed.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)
     keys = tuple(write_spec(runs, one) for one in (bad, good))
     assert execute_run(keys[0], place).state == "diverged"
     execute_run(keys[1], place)
-    choice = write_spec(runs, replace(replicate.evaluation, candidates=keys))
+    choice = write_spec(runs, replace(cell_seed.evaluation, candidates=keys))
     record = execute_run(choice, place)
     assert record.selection["scores"][0] is None
     assert keys[1] in str(record.selection["chosen"])
-    none = execute_run(write_spec(runs, replace(replicate.evaluation, candidates=keys[:1])), place)
+    none = execute_run(write_spec(runs, replace(cell_seed.evaluation, candidates=keys[:1])), place)
     assert (none.state, none.results) == ("diverged", {})
     assert mentions(none.error, 1), "the error must give the number of candidates"
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()

@@ -157,9 +157,9 @@ def test_a_copy_to_the_node_is_not_interrupted(
 def test_a_smoke_tested_choice_finds_the_network_of_its_candidate(runs: RunsFolder, place: RunContext) -> None:
     """Check that short fine-tunings with few labels still save the network that their choice tests (Table 2a)."""
     (table,) = shorten_for_smoke_test([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
-    replicate = table.replicates[0]
-    write_spec(runs, replicate.encoder)
-    records = [execute_run(write_spec(runs, spec), place) for spec in (*replicate.candidates, replicate.evaluation)]
+    cell_seed = table.cell_seeds[0]
+    write_spec(runs, cell_seed.encoder)
+    records = [execute_run(write_spec(runs, spec), place) for spec in (*cell_seed.candidates, cell_seed.evaluation)]
     assert [record.state for record in records] == ["done"] * 3
     assert records[0].cost["updates"] == SMOKE_TEST_STEPS
 

@@ -29,9 +29,9 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 ) -> None:
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setenv("HARNESS_EXPERIMENTS", str(tmp_path / "experiments"))
-    (replicate,) = expand_table("5b", "imagenet-short", seeds=1, cell="byol").replicates
-    write(replicate.encoder, "done", results={"pretrain.online_top1": 62.25})
-    write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
+    (cell_seed,) = expand_table("5b", "imagenet-short", seeds=1, cell="byol").cell_seeds
+    write(cell_seed.encoder, "done", results={"pretrain.online_top1": 62.25})
+    write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
 
     Study(CHECKOUT / "experiments" / "accept.yaml", profile="imagenet").report()
 
@@ -46,8 +46,8 @@ def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose learning rates are unscaled."""
     study = Study(CHECKOUT / "experiments" / "accept_cifar10.yaml", profile="imagenet")
     (table_spec,) = study.resolved.table_specs
-    (replicate,) = table_spec.replicates
-    run, probe = replicate.pretraining, replicate.evaluation
+    (cell_seed,) = table_spec.cell_seeds
+    run, probe = cell_seed.pretraining, cell_seed.evaluation
     schedule, optimizer = run.schedule, run.optimizer
     assert (schedule.epochs, schedule.warmup_epochs, schedule.batch_size) == (800, 10, 512)
     assert peak_learning_rate(optimizer.base_lr, schedule.batch_size) == 2.0
@@ -60,9 +60,9 @@ def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     assert run.data.views.first.brightness == run.data.views.second.brightness == 0.4
     assert (run.data.split, probe.data.train) == ("train+valid", "train+valid")
     assert (run.images, probe.data.dataset, probe.data.image_size) == (50_000, "cifar10", 32)
-    assert replicate.at_paper_scale, "otherwise the table gives no verdict"
+    assert cell_seed.at_paper_scale, "otherwise the table gives no verdict"
     (layout,) = study.resolved.layouts.values()
-    assert layout.paper["byol"][replicate.test_metric].mean == 91.92
+    assert layout.paper["byol"][cell_seed.test_metric].mean == 91.92
 
 
 @pytest.mark.parametrize(

@@ -40,22 +40,22 @@ def raises_in(file: str, *names: object) -> Iterator[None]:
 def keys_of(table_spec: TableSpec) -> list[tuple[str, ...]]:
     """Return, for each evaluation, the keys of the runs from which it selects the best."""
     found = []
-    for replicate in table_spec.replicates:
-        assert isinstance(replicate.evaluation, ChoiceSpec)
-        found.append(replicate.evaluation.candidates)
+    for cell_seed in table_spec.cell_seeds:
+        assert isinstance(cell_seed.evaluation, ChoiceSpec)
+        found.append(cell_seed.evaluation.candidates)
     return found
 
 
 def test_the_candidates_of_table_2() -> None:
-    replicate = expand_table("2a", "imagenet", cell="byol_10pct").replicates[0]
-    tried = [(one.learning_rate, one.epochs) for one in replicate.candidates]
+    cell_seed = expand_table("2a", "imagenet", cell="byol_10pct").cell_seeds[0]
+    tried = [(one.learning_rate, one.epochs) for one in cell_seed.candidates]
     assert tried == [(rate, epochs) for rate in (0.01, 0.02, 0.05, 0.1, 0.005) for epochs in (30, 50)]
-    assert {(one.batch_size, one.momentum, one.weight_decay) for one in replicate.candidates} == {(1024, 0.9, 0.0)}
-    assert {one.data.train for one in replicate.candidates} == {"simclr-10"}
+    assert {(one.batch_size, one.momentum, one.weight_decay) for one in cell_seed.candidates} == {(1024, 0.9, 0.0)}
+    assert {one.data.train for one in cell_seed.candidates} == {"simclr-10"}
     assert keys_of(expand_table("2a", "imagenet", cell="byol_10pct")) == [
-        tuple(run_key(one) for one in replicate.candidates)
+        tuple(run_key(one) for one in cell_seed.candidates)
     ]
-    assert replicate.at_paper_scale
+    assert cell_seed.at_paper_scale
 
 
 def test_runs_are_listed_after_those_on_which_they_depend() -> None:
@@ -69,7 +69,7 @@ def test_runs_are_listed_after_those_on_which_they_depend() -> None:
         needed = spec.candidates if isinstance(spec, ChoiceSpec) else (getattr(spec, "subject", None),)
         assert {one for one in needed if one} <= seen
         seen.add(key)
-    assert [key for replicate in table_spec.replicates for key in replicate.keys if key not in seen] == []
+    assert [key for cell_seed in table_spec.cell_seeds for key in cell_seed.keys if key not in seen] == []
 
 
 def test_choices_share_their_candidates() -> None:
@@ -77,17 +77,17 @@ def test_choices_share_their_candidates() -> None:
     cells = [("8", "byol"), ("fractions", "byol_100"), ("fractions_encoders", "byol_50x1_100")]
     eight, four, five = (keys_of(expand_table(table, "imagenet", cell=cell)) for table, cell in cells)
     assert eight == four == five
-    semi = expand_table("2a", "laptop", cell="byol_10pct").replicates[0]
-    share = expand_table("fractions", "laptop", cell="byol_10").replicates[0]
+    semi = expand_table("2a", "laptop", cell="byol_10pct").cell_seeds[0]
+    share = expand_table("fractions", "laptop", cell="byol_10").cell_seeds[0]
     assert semi.candidates == share.candidates, "both cells use the same labels at the laptop profile"
     assert semi.evaluation_key != share.evaluation_key, "the evaluations have different names"
 
 
 def test_other_candidates_give_another_choice(edit: Callable[[str, str, str], None]) -> None:
     """Check that the run that selects the best learning rate gets a new key if other learning rates are tried."""
-    before = expand_table("8", "imagenet", cell="byol").replicates[0]
+    before = expand_table("8", "imagenet", cell="byol").cell_seeds[0]
     edit("evaluations/finetune_imagenet.yaml", "[0.01, 0.02, 0.05, 0.1, 0.005]", "[0.01, 0.02, 0.05, 0.1]")
-    after = expand_table("8", "imagenet", cell="byol").replicates[0]
+    after = expand_table("8", "imagenet", cell="byol").cell_seeds[0]
     assert set(after.candidates) < set(before.candidates)
     assert after.evaluation_key != before.evaluation_key
 
@@ -97,20 +97,20 @@ def test_the_candidates_of_transfer() -> None:
 
     The weight decays are 0 and seven values that are divided by the learning rate.
     """
-    replicate = expand_table("3", "imagenet", cell="finetune_byol_dtd").replicates[0]
-    tried = [(one.learning_rate, one.weight_decay) for one in replicate.candidates]
+    cell_seed = expand_table("3", "imagenet", cell="finetune_byol_dtd").cell_seeds[0]
+    tried = [(one.learning_rate, one.weight_decay) for one in cell_seed.candidates]
     rates = np.logspace(-4, -1, 7)
     decays = (0.0, *np.logspace(-6, -3, 7))
     expected = [(rate, decay / rate) for rate, decay in itertools.product(rates, decays)]
     assert len(tried) == 56
     np.testing.assert_allclose(tried, expected, rtol=2e-5)
-    assert {(one.steps, one.epochs, one.batch_size, one.momentum) for one in replicate.candidates} == {
+    assert {(one.steps, one.epochs, one.batch_size, one.momentum) for one in cell_seed.candidates} == {
         (20_000, None, 256, 0.9)
     }
-    assert {(one.statistics_steps, one.data.train) for one in replicate.candidates} == {(10.0, "train")}
-    assert isinstance(replicate.evaluation, ChoiceSpec)
-    assert (replicate.evaluation.retrain, replicate.evaluation.evaluation) == ("train+valid", "transfer")
-    assert replicate.at_paper_scale
+    assert {(one.statistics_steps, one.data.train) for one in cell_seed.candidates} == {(10.0, "train")}
+    assert isinstance(cell_seed.evaluation, ChoiceSpec)
+    assert (cell_seed.evaluation.retrain, cell_seed.evaluation.evaluation) == ("train+valid", "transfer")
+    assert cell_seed.at_paper_scale
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_the_number_of_runs_of_table_3() -> None:
 def test_random_init_follows_simclrs_protocol() -> None:
     """Check that `Random init` has the grid and the length of SimCLR's Appendix B.8.1, and no other change."""
     random, byol = (
-        expand_table("3", "imagenet", cell=f"finetune_{one}_pets").replicates[0] for one in ("random", "byol")
+        expand_table("3", "imagenet", cell=f"finetune_{one}_pets").cell_seeds[0] for one in ("random", "byol")
     )
     assert random.encoder == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
     pairs = itertools.product(np.logspace(-3, 0, 7), np.logspace(-5, -1.5, 8))
@@ -238,7 +238,7 @@ RECORDS = {"segmentation": "mask", "detection": "boxes", "depth": "depth"}
 
 
 def evaluations(table_spec: TableSpec, cell: str) -> list[str]:
-    return [replicate.evaluation_key for replicate in table_spec.replicates if replicate.cell == cell]
+    return [cell_seed.evaluation_key for cell_seed in table_spec.cell_seeds if cell_seed.cell == cell]
 
 
 def test_the_segmentation_protocol_of_the_paper() -> None:
@@ -248,25 +248,25 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
     The networks are compared on 2119 images, and the best learning rate is used to train again on the splits `train`
     and `valid` together.
     """
-    replicate = expand_table("4a", "imagenet", cell="byol_segmentation").replicates[0]
-    tried = [one for one in replicate.candidates if isinstance(one, SegmentationSpec)]
+    cell_seed = expand_table("4a", "imagenet", cell="byol_segmentation").cell_seeds[0]
+    tried = [one for one in cell_seed.candidates if isinstance(one, SegmentationSpec)]
     np.testing.assert_allclose([one.learning_rate for one in tried], np.logspace(-3, -1, 5), rtol=2e-5)
     assert {(one.steps, one.batch_size, one.crop, one.weight_decay) for one in tried} == {(30_000, 16, 513, 1e-4)}
     assert {(one.scales, one.drops, one.data.train) for one in tried} == {((0.5, 2.0), (0.7, 0.9), "train")}
-    assert isinstance(replicate.evaluation, ChoiceSpec)
-    assert (replicate.evaluation.retrain, replicate.evaluation.evaluation) == ("train+valid", "segmentation")
-    assert dataset_facts(replicate.evaluation.data.dataset).valid_images == 2119
-    assert replicate.at_paper_scale
+    assert isinstance(cell_seed.evaluation, ChoiceSpec)
+    assert (cell_seed.evaluation.retrain, cell_seed.evaluation.evaluation) == ("train+valid", "segmentation")
+    assert dataset_facts(cell_seed.evaluation.data.dataset).valid_images == 2119
+    assert cell_seed.at_paper_scale
 
 
 def test_the_detection_and_depth_protocols_of_the_paper() -> None:
-    detection = expand_table("4a", "imagenet", cell="byol_detection").replicates[0].evaluation
+    detection = expand_table("4a", "imagenet", cell="byol_detection").cell_seeds[0].evaluation
     assert isinstance(detection, DetectionSpec)
     assert [round(drop * detection.steps) for drop in detection.drops] == [1_000_000, 1_200_000]
     assert (detection.steps, detection.edges, detection.learning_rate) == (1_500_000, (480, 1024), 1e-3)
     assert not detection.frozen, "the main text of the paper fine-tunes the encoder"
     assert dataset_facts(detection.data.dataset).images(detection.data.train) == 5011
-    depth = expand_table("4b", "imagenet", cell="byol").replicates[0].evaluation
+    depth = expand_table("4b", "imagenet", cell="byol").cell_seeds[0].evaluation
     assert isinstance(depth, DepthSpec)
     assert (depth.steps, depth.batch_size, depth.learning_rate, depth.weight_decay) == (7500, 256, 0.16, 5e-4)
     assert (depth.frame, depth.crop) == ((240, 320), (228, 304))
@@ -275,7 +275,7 @@ def test_the_detection_and_depth_protocols_of_the_paper() -> None:
 
 def test_practical_detection_has_a_learning_rate_for_frozen_batch_norm() -> None:
     """Check MoCo's schedule, and PIRL's learning rate and warm-up for detectors with frozen batch norm."""
-    practical = expand_table("detection", "imagenet", cell="practical").replicates[0].evaluation
+    practical = expand_table("detection", "imagenet", cell="practical").cell_seeds[0].evaluation
     assert isinstance(practical, DetectionSpec)
     assert [round(fraction * practical.steps) for fraction in (*practical.drops, 1)] == [18_000, 22_000, 24_000]
     assert (practical.batch_size, practical.learning_rate, practical.warmup_steps) == (16, 0.003, 1000)
@@ -283,25 +283,25 @@ def test_practical_detection_has_a_learning_rate_for_frozen_batch_norm() -> None
 
 @pytest.mark.parametrize("profile", profile_names())
 def test_a_raised_detection_learning_rate_comes_with_clipping(profile: str) -> None:
-    for replicate in expand_table("detection", profile).replicates:
-        spec = replicate.evaluation
+    for cell_seed in expand_table("detection", profile).cell_seeds:
+        spec = cell_seed.evaluation
         assert isinstance(spec, DetectionSpec)
         assert spec.max_gradient_norm == (2.0 if spec.learning_rate > 0.003 else None)
 
 
 def test_the_five_seeds_share_one_pretraining() -> None:
     table_spec = expand_table("4a", "imagenet")
-    of_three = {replicate.cell: replicate.encoder_key for replicate in expand_table("3", "imagenet").replicates}
+    of_three = {cell_seed.cell: cell_seed.encoder_key for cell_seed in expand_table("3", "imagenet").cell_seeds}
     for method in ("byol", "simclr_repro"):
         cells = {f"{method}_segmentation": 5, f"{method}_detection": 1}
-        replicates = [replicate for replicate in table_spec.replicates if replicate.cell in cells]
-        assert {replicate.encoder_key for replicate in replicates} == {of_three[f"linear_{method}_pets"]}
+        cell_seeds = [cell_seed for cell_seed in table_spec.cell_seeds if cell_seed.cell in cells]
+        assert {cell_seed.encoder_key for cell_seed in cell_seeds} == {of_three[f"linear_{method}_pets"]}
         for cell, seeds in cells.items():
             assert len(set(evaluations(table_spec, cell))) == seeds
-            assert [replicate.seed for replicate in replicates if replicate.cell == cell] == list(range(seeds))
-        seeds_of = {one.seed for replicate in replicates for one in replicate.candidates}
+            assert [cell_seed.seed for cell_seed in cell_seeds if cell_seed.cell == cell] == list(range(seeds))
+        seeds_of = {one.seed for cell_seed in cell_seeds for one in cell_seed.candidates}
         assert seeds_of == set(range(5)), "each seed must have its own candidates"
-    assert [len(expand_table("4a", "imagenet", seeds).replicates) for seeds in (1, 2)] == [6, 9]
+    assert [len(expand_table("4a", "imagenet", seeds).cell_seeds) for seeds in (1, 2)] == [6, 9]
 
 
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
@@ -313,12 +313,12 @@ def test_tables_11_and_12_share_the_runs_of_table_4(short: str, long: str, profi
 @pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
     for table in ("4a", "4b", "detection"):
-        for replicate in expand_table(table, profile).replicates:
-            facts = dataset_facts(replicate.evaluation.data.dataset)
-            assert facts.record == RECORDS[replicate.evaluation.evaluation]
+        for cell_seed in expand_table(table, profile).cell_seeds:
+            facts = dataset_facts(cell_seed.evaluation.data.dataset)
+            assert facts.record == RECORDS[cell_seed.evaluation.evaluation]
             assert facts.is_toy == (profile == "laptop")
-            assert replicate.at_paper_scale == (profile == "imagenet")
-            assert isinstance(replicate.encoder, PretrainSpec)
+            assert cell_seed.at_paper_scale == (profile == "imagenet")
+            assert isinstance(cell_seed.encoder, PretrainSpec)
 
 
 @pytest.mark.parametrize(("table", "cell"), [("4a", "byol_segmentation"), ("4a", "byol_detection"), ("4b", "byol")])

@@ -11,7 +11,7 @@ from itertools import pairwise
 import pytest
 
 from harness.config.expansion.expand import declared_cell_ids, expand_table
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.definition import table_ids
 from harness.config.find_files import profile_names
 from harness.evaluation.linear.spec import LinearSpec
@@ -148,12 +148,12 @@ def _layout(table: str) -> TableLayout:
 
 
 def _keys(table_spec: TableSpec) -> dict[str, str]:
-    return {replicate.cell: replicate.encoder_key for replicate in table_spec.replicates}
+    return {cell_seed.cell: cell_seed.encoder_key for cell_seed in table_spec.cell_seeds}
 
 
 def _measured(table_spec: TableSpec) -> dict[str, str]:
     """Return, for each cell, the key of the run that measures its accuracy: an evaluation or a supervised training."""
-    return {replicate.cell: replicate.evaluation_key for replicate in table_spec.replicates}
+    return {cell_seed.cell: cell_seed.evaluation_key for cell_seed in table_spec.cell_seeds}
 
 
 @pytest.mark.parametrize("table", PAPER)
@@ -252,21 +252,21 @@ SAID: dict[tuple[str, str], Said] = {
 @pytest.mark.parametrize(("table", "column"), SAID)
 def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, TableSpec], table: str, column: str) -> None:
     rows = _labels(table, column)
-    for replicate in paper_scale[table].replicates:
-        if isinstance(replicate.encoder, PretrainSpec):
-            assert SAID[table, column](replicate.encoder) == rows[replicate.cell], replicate.cell
+    for cell_seed in paper_scale[table].cell_seeds:
+        if isinstance(cell_seed.encoder, PretrainSpec):
+            assert SAID[table, column](cell_seed.encoder) == rows[cell_seed.cell], cell_seed.cell
 
 
 def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, TableSpec]) -> None:
     views = _labels("7", "augmentations")
     logits = _labels("7", "regularization")
-    for replicate in paper_scale["7"].replicates:
-        evaluation, subject = replicate.evaluation, replicate.encoder
+    for cell_seed in paper_scale["7"].cell_seeds:
+        evaluation, subject = cell_seed.evaluation, cell_seed.encoder
         assert isinstance(evaluation, LinearSpec)
         assert isinstance(subject, PretrainSpec)
-        assert evaluation.data.view == (subject.data.views.first if views[replicate.cell] else None)
+        assert evaluation.data.view == (subject.data.views.first if views[cell_seed.cell] else None)
         changed = (evaluation.logit_clip, evaluation.logit_penalty)
-        assert changed == ((20.0, 1e-2) if logits[replicate.cell] else (None, 0.0))
+        assert changed == ((20.0, 1e-2) if logits[cell_seed.cell] else (None, 0.0))
 
 
 TITLED: dict[str, Said] = {
@@ -281,9 +281,9 @@ TITLED: dict[str, Said] = {
 def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, TableSpec], table: str) -> None:
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
-    for replicate in paper_scale[table].replicates:
-        assert isinstance(replicate.encoder, PretrainSpec)
-        assert TITLED[table](replicate.encoder) == titles[replicate.cell], replicate.cell
+    for cell_seed in paper_scale[table].cell_seeds:
+        assert isinstance(cell_seed.encoder, PretrainSpec)
+        assert TITLED[table](cell_seed.encoder) == titles[cell_seed.cell], cell_seed.cell
 
 
 @pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
@@ -321,7 +321,7 @@ def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
 
 def test_the_steps_of_simclr(paper_scale: dict[str, TableSpec]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
-    runs = [m.encoder for m in paper_scale["simclr_steps"].replicates if isinstance(m.encoder, PretrainSpec)]
+    runs = [m.encoder for m in paper_scale["simclr_steps"].cell_seeds if isinstance(m.encoder, PretrainSpec)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
     assert steps == [{"objective.scaled"}, {"model.projector"}, {"model.projector"}, {"model.output_norm"}]
     keys = list(_keys(paper_scale["simclr_steps"]).values())
@@ -331,7 +331,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, TableSpec]) -> None:
 
 def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, TableSpec]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
-    baseline = next(m.encoder for m in paper_scale["5b"].replicates if m.cell == "byol")
+    baseline = next(m.encoder for m in paper_scale["5b"].cell_seeds if m.cell == "byol")
     assert isinstance(baseline, PretrainSpec)
     for table, prefixes in {
         "5a": ("objective.target", "objective.tau_base"),
@@ -346,9 +346,9 @@ def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, TableSp
         "21": ("objective.target", "objective.tau_base", "optimizer.predictor_lr_multiplier"),
         "22": ("objective.target", "objective.tau_base", "optimizer.pr"),
     }.items():
-        for replicate in paper_scale[table].replicates:
-            if isinstance(replicate.encoder, PretrainSpec) and not replicate.cell.startswith("simclr"):
-                assert all(key.startswith(prefixes) for key in _difference(baseline, replicate.encoder)), replicate.cell
+        for cell_seed in paper_scale[table].cell_seeds:
+            if isinstance(cell_seed.encoder, PretrainSpec) and not cell_seed.cell.startswith("simclr"):
+                assert all(key.startswith(prefixes) for key in _difference(baseline, cell_seed.encoder)), cell_seed.cell
 
 
 @pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "gpu-day"))
@@ -357,7 +357,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
         rows = _labels(table, column)
         runs = {
-            m.cell: m.encoder for m in expand_table(table, profile, 1).replicates if isinstance(m.encoder, PretrainSpec)
+            m.cell: m.encoder for m in expand_table(table, profile, 1).cell_seeds if isinstance(m.encoder, PretrainSpec)
         }
         cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
         values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]
@@ -387,8 +387,8 @@ def test_the_tables_of_raft_share_runs(paper_scale: dict[str, TableSpec]) -> Non
 @pytest.mark.parametrize("profile", profile_names())
 def test_raft_computes_in_float32(profile: str) -> None:
     """Check that no profile runs RAFT in bfloat16, whose rounding errors exceed the paper's smallest alignments."""
-    (replicate,) = expand_table("raft3", profile, 1, "byol_prime_np_1.0").replicates
-    assert [spec.precision for spec in (replicate.encoder, replicate.evaluation)] == ["float32", "float32"]
+    (cell_seed,) = expand_table("raft3", profile, 1, "byol_prime_np_1.0").cell_seeds
+    assert [spec.precision for spec in (cell_seed.encoder, cell_seed.evaluation)] == ["float32", "float32"]
 
 
 @pytest.mark.slow
@@ -399,9 +399,9 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     layout = _layout(table)
     groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     transfers = [
-        (replicate.cell, replicate.evaluation.data.dataset)
-        for replicate in expand_table(table, profile).replicates
-        if isinstance(replicate.evaluation, LogisticSpec | ChoiceSpec) and replicate.evaluation.evaluation == "transfer"
+        (cell_seed.cell, cell_seed.evaluation.data.dataset)
+        for cell_seed in expand_table(table, profile).cell_seeds
+        if isinstance(cell_seed.evaluation, LogisticSpec | ChoiceSpec) and cell_seed.evaluation.evaluation == "transfer"
     ]
     assert len(transfers) == {"3": 84, "13": 33}[table]
     for cell, dataset in transfers:
@@ -412,36 +412,36 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
 
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
-    for replicate in expand_table("3", "imagenet").replicates:
-        logistic = isinstance(replicate.evaluation, LogisticSpec)
-        subject = replicate.encoder
-        assert rows[replicate.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
+    for cell_seed in expand_table("3", "imagenet").cell_seeds:
+        logistic = isinstance(cell_seed.evaluation, LogisticSpec)
+        subject = cell_seed.encoder
+        assert rows[cell_seed.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
         if isinstance(subject, UntrainedEncoderSpec):
-            assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")
+            assert (rows[cell_seed.cell]["method"], subject.encoder) == ("Random init", "resnet50")
             continue
         assert isinstance(subject, PretrainSpec)
         method = "BYOL" if subject.objective.predictor else "SimCLR (repro)"
         expected = ("Supervised-IN", 200) if subject.objective.name == "supervised" else (method, 1000)
-        assert (rows[replicate.cell]["method"], subject.schedule.epochs) == expected
+        assert (rows[cell_seed.cell]["method"], subject.schedule.epochs) == expected
         assert subject.data.dataset == "imagenet"
 
 
 def test_the_two_tables_share_runs() -> None:
     """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
-    three = {m.cell: m.evaluation_key for m in expand_table("3", "imagenet").replicates}
-    thirteen = {m.cell: m.evaluation_key for m in expand_table("13", "imagenet").replicates}
+    three = {m.cell: m.evaluation_key for m in expand_table("3", "imagenet").cell_seeds}
+    thirteen = {m.cell: m.evaluation_key for m in expand_table("13", "imagenet").cell_seeds}
     pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
     assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}
     assert len(pairs) == 12
 
 
-def _replicate(address: str) -> CellReplicate:
+def _cell_seed(address: str) -> CellSeed:
     table, _, cell = address.partition(":")
-    return expand_table(table, "imagenet", 1, cell).replicates[0]
+    return expand_table(table, "imagenet", 1, cell).cell_seeds[0]
 
 
 def _pretraining(address: str) -> PretrainSpec:
-    spec = _replicate(address).pretraining
+    spec = _cell_seed(address).pretraining
     assert spec is not None
     return spec
 
@@ -466,7 +466,7 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
     address: str, trained_for: str, first_number: float
 ) -> None:
     """Check that our run of a quoted row needs no new pretraining, and that a note says how the two differ."""
-    assert _replicate(address).encoder_key == _replicate(trained_for).encoder_key
+    assert _cell_seed(address).encoder_key == _cell_seed(trained_for).encoder_key
     table, _, cell = address.partition(":")
     layout = _layout(table)
     assert next(iter(layout.paper[cell].values())).mean == first_number
@@ -477,8 +477,8 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
 @pytest.mark.parametrize("part", ["1pct", "10pct"])
 def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
     """Check that this row starts from random weights: the supervised encoder of Table 9 has seen all labels."""
-    supervised = _replicate(f"2a:supervised_{part}")
-    byol = _replicate(f"2a:byol_{part}")
+    supervised = _cell_seed(f"2a:supervised_{part}")
+    byol = _cell_seed(f"2a:byol_{part}")
     assert isinstance(supervised.encoder, UntrainedEncoderSpec)
     assert {run.data for run in supervised.candidates} == {run.data for run in byol.candidates}
 
@@ -486,8 +486,8 @@ def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
 @pytest.mark.parametrize("percent", [1, 10])
 def test_the_supervised_baseline_of_figure_4_matches_table_2a(percent: int) -> None:
     """Check that they differ only in their images: the short protocol of fine-tuning would leave it untrained."""
-    figure = _replicate(f"fractions:supervised_{percent}")
-    table = _replicate(f"2a:supervised_{percent}pct")
+    figure = _cell_seed(f"fractions:supervised_{percent}")
+    table = _cell_seed(f"2a:supervised_{percent}pct")
     differing = {name for name, value in figure.settings.items() if table.settings[name] != value}
     assert differing == {"evaluate.evaluation", "evaluate.data.train"}
 

@@ -64,8 +64,8 @@ def plan_cell(
             objective = custom_method_spec(write_module_method(tmp_path, loss=loss)).objective
             subject = replace(subject, objective=objective).canonical()
         probe = replace(tiny[1], subject=run_key(subject))
-        cell = replace(two_cells.replicates[0], encoder=subject, encoder_key=probe.subject)
-        return planned(replace(two_cells, replicates=(replace(cell, evaluation=probe, evaluation_key=run_key(probe)),)))
+        cell = replace(two_cells.cell_seeds[0], encoder=subject, encoder_key=probe.subject)
+        return planned(replace(two_cells, cell_seeds=(replace(cell, evaluation=probe, evaluation_key=run_key(probe)),)))
 
     return plan
 

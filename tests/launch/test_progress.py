@@ -161,15 +161,15 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     hold: Callable[[str], Attempt],
 ) -> None:
     (table_spec,) = Study("byol", **options).resolved.requested
-    replicate = table_spec.replicates[0]
+    cell_seed = table_spec.cell_seeds[0]
     queue = RunQueue(planned(table_spec), runs)
-    run = queue.left[replicate.evaluation_key]
+    run = queue.left[cell_seed.evaluation_key]
     attempt = hold(run.key)
     (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen(400, 400, 1.0))))
-    choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [83.4]}
+    choice = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [83.4]}
     said = list[str]()
     with Progress(queue, said.append):
-        scored = replace(attempt.record, results={replicate.test_metric: 71.2}, selection=choice)
+        scored = replace(attempt.record, results={cell_seed.test_metric: 71.2}, selection=choice)
         attempt.end(scored.with_end("done", time.time()))
         queue.end(run, "done")
     (line,) = said

@@ -68,7 +68,7 @@ def test_a_choice_needs_an_outcome_of_every_candidate(
     planned: Planning, runs: RunsFolder, end: str, is_chosen: bool
 ) -> None:
     table = expand_table("8", "laptop", seeds=1, cell="byol")
-    replicate = table.replicates[0]
+    cell_seed = table.cell_seeds[0]
     queue = RunQueue(planned(table), runs)
     (pretraining,) = take_ready(queue)
     queue.end(pretraining, "done")
@@ -77,7 +77,7 @@ def test_a_choice_needs_an_outcome_of_every_candidate(
         queue.end(candidate, "done")
     assert take_ready(queue) == []
     queue.end(last, end)
-    assert [run.key for run in take_ready(queue)] == ([replicate.evaluation_key] if is_chosen else [])
+    assert [run.key for run in take_ready(queue)] == ([cell_seed.evaluation_key] if is_chosen else [])
 
 
 def test_a_run_that_is_put_back_keeps_its_place(queue: RunQueue) -> None:
@@ -91,9 +91,9 @@ def test_probes_of_the_same_features_are_taken_together(
     planned: Planning, runs: RunsFolder, write: Callable[..., Record]
 ) -> None:
     table = expand_table("7", "laptop", seeds=1)
-    for replicate in table.replicates:
-        if replicate.pretraining:
-            write(replicate.encoder, "done")
+    for cell_seed in table.cell_seeds:
+        if cell_seed.pretraining:
+            write(cell_seed.encoder, "done")
     queue = RunQueue(planned(table), runs)
     groups = [queue.take(run) for run in queue.list_ready()]
     assert max(map(len, groups)) > 1

@@ -240,8 +240,8 @@ def _narrow_resnet(monkeypatch: pytest.MonkeyPatch, float64: None) -> None:
 @cache
 def read_specs(table: str) -> dict[str, PretrainSpec]:
     """Return the pretraining run of each cell at the paper's scale."""
-    replicates = expand_table(table, "imagenet", seeds=1).replicates
-    return {one.cell: one.encoder for one in replicates if isinstance(one.encoder, PretrainSpec)}
+    cell_seeds = expand_table(table, "imagenet", seeds=1).cell_seeds
+    return {one.cell: one.encoder for one in cell_seeds if isinstance(one.encoder, PretrainSpec)}
 
 
 def start_narrow_training(spec: PretrainSpec, microbatches: int) -> TrainingState:

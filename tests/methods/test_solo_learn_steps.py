@@ -57,7 +57,7 @@ SMALL_RUN = {
 
 def read_example(method: str, changes: dict[str, Any]) -> PretrainSpec:
     study = Study(SOLO_LEARN_EXAMPLES / f"{method}.yaml", profile="imagenet", seeds=1, set=SMALL_RUN | changes)
-    spec = study.resolved.table_specs[0].replicates[0].encoder
+    spec = study.resolved.table_specs[0].cell_seeds[0].encoder
     assert isinstance(spec, PretrainSpec)
     return spec
 

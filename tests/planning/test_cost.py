@@ -83,7 +83,7 @@ def test_costs_file_matches_the_models(name: str) -> None:
 
 def pretraining(cell: str) -> PretrainSpec:
     """Return the pretraining spec of a Table 5b cell with the laptop profile."""
-    subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].encoder
+    subject = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -105,7 +105,7 @@ def test_the_operations_of_a_pretraining_are_those_that_torch_counts(cell: str) 
 
 
 def test_the_operations_of_a_supervised_training_are_those_that_torch_counts() -> None:
-    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
+    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").cell_seeds[0].encoder
     assert isinstance(spec, PretrainSpec)
     state = initial_state(spec)
     with FlopCounterMode(display=False) as counter:
@@ -120,21 +120,21 @@ def test_the_operations_of_a_supervised_training_are_those_that_torch_counts() -
 
 
 def test_a_linear_probe_costs_a_forward_pass_for_each_image_and_epoch() -> None:
-    replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
-    spec = replicate.evaluation
+    cell_seed = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds[0]
+    spec = cell_seed.evaluation
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 7 * 64 * 10
     expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
-    assert estimate_cost(spec, {spec.subject: replicate.encoder}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, {spec.subject: cell_seed.encoder}, SCALE).flops == pytest.approx(expected, rel=1e-12)
     untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_a_probe_without_augmentations_costs_one_forward_pass_for_each_image() -> None:
-    replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
-    augmented = replicate.evaluation
+    cell_seed = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds[0]
+    augmented = cell_seed.evaluation
     spec = replace(augmented, augment=False)
-    others = {spec.subject: replicate.encoder}
+    others = {spec.subject: cell_seed.encoder}
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 7 * 64 * 10
     cost = estimate_cost(spec, others, SCALE)
@@ -146,7 +146,7 @@ def test_a_probe_without_augmentations_costs_one_forward_pass_for_each_image() -
 
 
 def test_the_operations_of_a_fine_tuning_are_those_that_torch_counts() -> None:
-    replicate = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").replicates[0]
+    cell_seed = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").cell_seeds[0]
     network = Classifier(ResNet("resnet_tiny", 1, "batch"), 10)
     with FlopCounterMode(display=False) as forward:
         network(torch.zeros(1, 3, 16, 16))
@@ -155,23 +155,23 @@ def test_the_operations_of_a_fine_tuning_are_those_that_torch_counts() -> None:
     first = network.encoder.conv1.weight.numel() * 8 * 8
     once = forward.get_total_flops()
     trained = both.get_total_flops() + 2 * first
-    candidate = replicate.candidates[0]
-    subjects = {replicate.encoder_key: replicate.encoder}
+    candidate = cell_seed.candidates[0]
+    subjects = {cell_seed.encoder_key: cell_seed.encoder}
     found = estimate_cost(candidate, subjects, SCALE)
     assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
     weights = sum(parameter.numel() for parameter in network.parameters())
     assert (found.temporary_bytes, found.kept_bytes) == pytest.approx((4 * 4 * weights, 4 * weights), rel=1e-3), (
         "the cost model ignores the bias of the classifier"
     )
-    assert estimate_cost(replicate.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, (
+    assert estimate_cost(cell_seed.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, (
         "the chosen network is kept"
     )
-    assert estimate_cost(replicate.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
+    assert estimate_cost(cell_seed.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
 
 
 def test_a_logistic_regression_costs_a_forward_pass_for_each_image_and_its_fits() -> None:
-    replicate = expand_table("3", "laptop", cell="linear_byol_pets").replicates[0]
-    found = estimate_cost(replicate.evaluation, {replicate.encoder_key: replicate.encoder}, SCALE)
+    cell_seed = expand_table("3", "laptop", cell="linear_byol_pets").cell_seeds[0]
+    found = estimate_cost(cell_seed.evaluation, {cell_seed.encoder_key: cell_seed.encoder}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES_PER_FIT * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)
@@ -180,17 +180,17 @@ def test_a_logistic_regression_costs_a_forward_pass_for_each_image_and_its_fits(
 
 
 def test_a_choice_that_trains_again_costs_one_training_and_one_test() -> None:
-    replicate = expand_table("3", "laptop", cell="finetune_random_voc2007").replicates[0]
-    others = replicate.specs
-    (one, *_) = replicate.candidates
-    chosen = estimate_cost(replicate.evaluation, others, SCALE)
+    cell_seed = expand_table("3", "laptop", cell="finetune_random_voc2007").cell_seeds[0]
+    others = cell_seed.specs
+    (one, *_) = cell_seed.candidates
+    chosen = estimate_cost(cell_seed.evaluation, others, SCALE)
     candidate = estimate_cost(one, others, SCALE)
     seen = one.steps * one.batch_size
     forward = candidate.flops / (3 * seen + 30)
     assert chosen.flops == pytest.approx(forward * (3 * seen + 50), rel=1e-12)
     assert chosen.disk_bytes == candidate.temporary_bytes > 0, "neither keeps its network, only checkpoints"
     longer = replace(one, epochs=10, steps=None)
-    evaluation = replace(replicate.evaluation, candidates=("longer", *replicate.evaluation.candidates))
+    evaluation = replace(cell_seed.evaluation, candidates=("longer", *cell_seed.evaluation.candidates))
     again = estimate_cost(evaluation, {**others, "longer": longer}, SCALE)
     assert again.flops == pytest.approx(forward * (3 * 10 * 150 + 50), rel=1e-12)
 
@@ -233,7 +233,7 @@ def test_a_pretraining_needs_two_checkpoints_and_keeps_its_encoder_and_last_stat
 @pytest.mark.usefixtures("own_checkout")
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = pretraining("byol")
-    evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0].evaluation
+    evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds[0].evaluation
     others = {evaluation.subject: spec}
     listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
     known = read_network_costs().encoders["resnet_tiny_x1"]
@@ -267,39 +267,39 @@ def test_the_cost_assumes_as_many_regions_as_the_detector_proposes() -> None:
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
     without_counter = CostTable(**vars(LISTED))
-    for replicate in expand_table(table, profile, 1).replicates:
-        for key, spec in replicate.specs.items():
-            assert spec.workload(without_counter, replicate.specs).flops > 0, key
+    for cell_seed in expand_table(table, profile, 1).cell_seeds:
+        for key, spec in cell_seed.specs.items():
+            assert spec.workload(without_counter, cell_seed.specs).flops > 0, key
 
 
 def test_a_segmentation_costs_three_forward_passes_for_each_trained_image() -> None:
-    replicate = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0]
-    one = replicate.candidates[0]
+    cell_seed = expand_table("4a", "laptop", 1, "byol_segmentation").cell_seeds[0]
+    one = cell_seed.candidates[0]
     assert isinstance(one, SegmentationSpec)
     figure = read_network_costs().scenes["segmentation"]["resnet_tiny_x1"]
     pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
-    found = estimate_cost(one, replicate.specs, SCALE)
+    found = estimate_cost(one, cell_seed.specs, SCALE)
     assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch_size + 30), rel=1e-12)
     assert found.shape == WorkloadShape("segmentation", "resnet_tiny_x1", one.crop)
-    chosen = estimate_cost(replicate.evaluation, replicate.specs, SCALE)
+    chosen = estimate_cost(cell_seed.evaluation, cell_seed.specs, SCALE)
     assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch_size + 50), rel=1e-12)
     assert chosen.shape == WorkloadShape("choice", "resnet_tiny_x1", one.crop)
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
 
 
 def test_a_depth_estimation_costs_three_forward_passes_for_each_trained_image() -> None:
-    replicate = expand_table("4b", "laptop", 1, "byol").replicates[0]
-    spec = replicate.evaluation
+    cell_seed = expand_table("4b", "laptop", 1, "byol").cell_seeds[0]
+    spec = cell_seed.evaluation
     assert isinstance(spec, DepthSpec)
     height, width = spec.crop
     forward = 2 * read_network_costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
     expected = forward * (3 * spec.steps * spec.batch_size + 10)
-    assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, cell_seed.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
-    replicate = expand_table("4a", "laptop", 1, "byol_detection").replicates[0]
-    spec = replicate.evaluation
+    cell_seed = expand_table("4a", "laptop", 1, "byol_detection").cell_seeds[0]
+    spec = cell_seed.evaluation
     assert isinstance(spec, DetectionSpec)
     figure = read_network_costs().scenes["detection"]["resnet_tiny_x1"]
     maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
@@ -308,8 +308,8 @@ def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
     trained = 3 * (maps * area + spec.samples * figure.region)
     tested = maps + 1000 * figure.region
     expected = 2 * (spec.steps * spec.batch_size * trained + 50 * tested)
-    assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
-    frozen = estimate_cost(replace(spec, frozen=True), replicate.specs, SCALE).flops
+    assert estimate_cost(spec, cell_seed.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
+    frozen = estimate_cost(replace(spec, frozen=True), cell_seed.specs, SCALE).flops
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch_size * 2 * maps * area, rel=1e-6)
 
 
@@ -320,8 +320,8 @@ def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
     soak_except([("4b", "byol"), ("4a", "byol_segmentation"), ("4a", "byol_detection")], ("4b", "byol")),
 )
 def test_dense_tasks_of_any_resnet_have_a_cost(table: str, cell: str) -> None:
-    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
-    spec = (*replicate.candidates, replicate.evaluation)[0]
+    cell_seed = expand_table(table, "laptop", 1, cell).cell_seeds[0]
+    spec = (*cell_seed.candidates, cell_seed.evaluation)[0]
     flops = []
     for shape in ("basic-8-1x8-1x8-1x16-1x24", "basic-8-1x8-2x8-1x16-1x24"):
         subject = ImportedEncoderSpec(kind="imported", encoder=shape, width=1, padding="torch", tensors_sha256="")
@@ -343,8 +343,8 @@ def a100() -> Machine:
 def test_speed_is_all_operations_divided_by_all_device_time(
     runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
-    first, second, _ = two_cells.replicates
-    flops = [replicate.encoder.workload(read_network_costs(), {}).flops for replicate in (first, second)]
+    first, second, _ = two_cells.cell_seeds
+    flops = [cell_seed.encoder.workload(read_network_costs(), {}).flops for cell_seed in (first, second)]
     write(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
     write(second.encoder, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
     found = measured_speeds(runs, a100)
@@ -364,7 +364,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
     runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
-    subject = two_cells.replicates[0].encoder
+    subject = two_cells.cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
     assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
@@ -377,14 +377,14 @@ def test_only_completed_runs_count(
     runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine, state: str
 ) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
-    write(two_cells.replicates[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
+    write(two_cells.cell_seeds[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
     assert measured_speeds(runs, a100) == {}
 
 
 def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
     runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
-    first, second, third = two_cells.replicates
+    first, second, third = two_cells.cell_seeds
     subject = first.encoder
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
@@ -401,8 +401,8 @@ def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
 
 def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells: TableSpec) -> None:
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
-    cpu = write(two_cells.replicates[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
-    gpu = write(two_cells.replicates[0].encoder, "done", **ON_A100, **spent)
+    cpu = write(two_cells.cell_seeds[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
+    gpu = write(two_cells.cell_seeds[0].encoder, "done", **ON_A100, **spent)
     assert device_seconds(cpu, find_machine("cpu", "here")) == 24
     assert device_seconds(gpu, find_machine("a100", "here")) == 8
     assert device_seconds(gpu, find_machine("cpu", "here")) == 0
@@ -414,7 +414,7 @@ def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Tab
     An evaluation that is trained alone takes about as long.
     """
     spent = {"worker_s": 4.0, "companions_worker_s": 8.0}
-    assert device_seconds(write(two_cells.replicates[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
+    assert device_seconds(write(two_cells.cell_seeds[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
 
 
 @pytest.mark.slow
@@ -436,14 +436,14 @@ def test_executed_runs_are_planned_at_the_time_they_took(
 
 def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: TableSpec, a100: Machine) -> None:
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
-    record = write(two_cells.replicates[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
+    record = write(two_cells.cell_seeds[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
     assert device_seconds(record, a100) == 900
 
 
 def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
     runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
-    subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
+    subjects = [cell_seed.encoder for cell_seed in two_cells.cell_seeds[:2]]
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
         write_spec(smoke_test, spec)
@@ -458,26 +458,26 @@ def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
 
 
 def test_a_smoke_tested_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
-    replicate = expand_table("3", "laptop", 1, "linear_byol_pets").replicates[0]
+    cell_seed = expand_table("3", "laptop", 1, "linear_byol_pets").cell_seeds[0]
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
-    for spec in (replicate.encoder, replicate.evaluation):
+    for spec in (cell_seed.encoder, cell_seed.evaluation):
         write_spec(smoke_test, spec)
-    smoke_test.write(write(replicate.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
+    smoke_test.write(write(cell_seed.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 
 def test_a_smoke_tested_probe_on_cached_features_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
-    replicate = expand_table("5b", "laptop", 1, "byol").replicates[0]
-    probe = replace(replicate.evaluation, augment=False)
+    cell_seed = expand_table("5b", "laptop", 1, "byol").cell_seeds[0]
+    probe = replace(cell_seed.evaluation, augment=False)
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
-    for spec in (replicate.encoder, probe):
+    for spec in (cell_seed.encoder, probe):
         write_spec(smoke_test, spec)
     smoke_test.write(write(probe, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 
 TABLE = expand_table("5b", "imagenet", 1, "byol")
-BYOL = TABLE.replicates[0].encoder
+BYOL = TABLE.cell_seeds[0].encoder
 assert isinstance(BYOL, PretrainSpec)
 H100 = MachineSpeeds(find_machine("h100", "here"))
 
@@ -519,7 +519,7 @@ def test_a_linear_evaluation_waits_for_the_loader(
 
 
 def test_a_probe_without_augmentations_decodes_one_epoch_and_keeps_its_features_on_the_gpu() -> None:
-    augmented = TABLE.replicates[0].evaluation
+    augmented = TABLE.cell_seeds[0].evaluation
     cached = replace(augmented, augment=False)
     others = {augmented.subject: BYOL}
     loader_hours = estimate_cost(augmented, others, H100).loader_hours

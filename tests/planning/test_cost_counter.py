@@ -93,12 +93,12 @@ def test_a_count_is_stored_and_repeated_only_if_it_is_damaged(
 
 @pytest.mark.parametrize(("table", "cell"), [("5b", "byol"), ("2a", "byol_10pct"), ("3", "linear_byol_pets")])
 def test_evaluations_are_planned_for_a_gpu(table: str, cell: str, runs: RunsFolder) -> None:
-    replicate = expand_table(table, "imagenet", 1, cell).replicates[0]
-    others = {**replicate.specs, replicate.encoder_key: SPEC}
-    for spec in (*replicate.candidates[:1], replicate.evaluation):
+    cell_seed = expand_table(table, "imagenet", 1, cell).cell_seeds[0]
+    others = {**cell_seed.specs, cell_seed.encoder_key: SPEC}
+    for spec in (*cell_seed.candidates[:1], cell_seed.evaluation):
         assert peak_gpu_bytes(spec, others, 1) > CUDA_OVERHEAD_BYTES
         ours, theirs = (
-            estimate_cost(spec, one, MachineSpeeds(find_gpu("h100", runs))) for one in (replicate.specs, others)
+            estimate_cost(spec, one, MachineSpeeds(find_gpu("h100", runs))) for one in (cell_seed.specs, others)
         )
         assert 0 < theirs.flops < ours.flops
         assert theirs.host_hours <= ours.host_hours
@@ -115,7 +115,7 @@ def test_an_encoder_with_a_foreign_batch_norm_is_only_evaluated_frozen(
 
     monkeypatch.setattr(cost_counter, "build_backbone", build)
     frozen, trained = (
-        expand_table("3", "laptop", 1, f"{kind}_byol_pets").replicates[0] for kind in ("linear", "finetune")
+        expand_table("3", "laptop", 1, f"{kind}_byol_pets").cell_seeds[0] for kind in ("linear", "finetune")
     )
     costs = read_network_costs.__wrapped__()
     assert frozen.evaluation.workload(costs, {frozen.encoder_key: SPEC}).flops > 0

@@ -24,7 +24,7 @@ from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
 from tests.support.tiers import soak_except
 
-BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].encoder
+BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").cell_seeds[0].encoder
 LARGE = pytest.mark.calibrate
 
 
@@ -108,8 +108,8 @@ def test_the_memory_with_activation_checkpointing_is_what_torch_counts(encoder: 
 def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width: int) -> None:
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
 
-    (replicate,) = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates
-    assert isinstance(replicate.evaluation, LinearSpec)
+    (cell_seed,) = expand_table("5b", "imagenet", seeds=1, cell="byol").cell_seeds
+    assert isinstance(cell_seed.evaluation, LinearSpec)
     images = 32
     tracker = new_tracker()
     network = ResNet(encoder, width, "batch").eval()
@@ -119,8 +119,8 @@ def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width
         tracker.track_external(network)
         with tracker:
             network(torch.empty(images, 3, 224, 224))
-    subject = {replicate.encoder_key: declared(encoder, width, 224, images)}
-    needed = peak_gpu_bytes(replace(replicate.evaluation, batch_size=images), subject, 1) - CUDA_OVERHEAD_BYTES
+    subject = {cell_seed.encoder_key: declared(encoder, width, 224, images)}
+    needed = peak_gpu_bytes(replace(cell_seed.evaluation, batch_size=images), subject, 1) - CUDA_OVERHEAD_BYTES
     found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     assert found <= needed * 1.05, (found, needed)
     assert needed <= found * 2, (found, needed)
@@ -136,10 +136,10 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     """
     facts = dataset_facts(dataset)
     encoder = read_network_costs().encoders["resnet50_x1"]
-    replicate = next(
-        one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
+    cell_seed = next(
+        one for one in expand_table("3", "imagenet", 1).cell_seeds if one.evaluation.data.dataset == dataset
     )
-    needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
+    needed = peak_gpu_bytes(cell_seed.evaluation, {cell_seed.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images = facts.images("train+valid") // 20  # as in the final fit
     width = encoder.features // 20
     classes = facts.classes // 20

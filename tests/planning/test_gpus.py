@@ -144,7 +144,7 @@ def test_a_begun_run_keeps_its_number_of_gpus_if_it_can(
     planned: Planner, write: Callable[..., Record], site: Site, state: str, world: int, workers: int
 ) -> None:
     table = expand_table("5b", "imagenet")
-    key = write(table.replicates[0].encoder, state, environment={"device": "NVIDIA H200", "world": world}).key
+    key = write(table.cell_seeds[0].encoder, state, environment={"device": "NVIDIA H200", "world": world}).key
     assert predict_resources(planned(table), site, ClusterGpus(64, 80))[key].workers == workers
 
 
@@ -156,8 +156,8 @@ def test_a_smoke_test_gets_the_resources_of_the_full_runs(table5b: Plan, site: S
     smoke_tests = FullRuns(table5b, full_keys).choose_resources(site, gpus)
     assert FullRuns(finish(table5b, lambda _: True), full_keys).choose_resources(site, gpus) == smoke_tests
     real = choose_resources(table5b, site, gpus)
-    for quick, replicate in zip(short[0].replicates, once.replicates, strict=True):
-        assert [smoke_tests[key] for key in quick.keys] == [real[key] for key in replicate.keys]
+    for quick, cell_seed in zip(short[0].cell_seeds, once.cell_seeds, strict=True):
+        assert [smoke_tests[key] for key in quick.keys] == [real[key] for key in cell_seed.keys]
 
 
 @pytest.mark.parametrize("count", [1, 64])

@@ -59,14 +59,14 @@ def test_pretrainings_come_first_and_untrained_encoders_need_no_run(planned: Pla
 def test_the_record_decides_whether_a_run_is_repeated(
     planned: Planning, write: Writing, two_cells: TableSpec, state: str, status: str, finished: bool
 ) -> None:
-    write(two_cells.replicates[0].evaluation, state)
-    run = next(run for run in planned(two_cells).runs if run.key == two_cells.replicates[0].evaluation_key)
+    write(two_cells.cell_seeds[0].evaluation, state)
+    run = next(run for run in planned(two_cells).runs if run.key == two_cells.cell_seeds[0].evaluation_key)
     assert (run.status, run.finished) == (status, finished)
     assert (run in planned(two_cells).missing) is not finished
 
 
 def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: Writing, two_cells: TableSpec) -> None:
-    write(two_cells.replicates[0].encoder, "diverged")
+    write(two_cells.cell_seeds[0].encoder, "diverged")
     plan = planned(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
     assert statuses(plan, "simclr") == ("missing", "missing")
@@ -75,7 +75,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: W
 def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
     write: Writing, two_cells: TableSpec, runs: RunsFolder
 ) -> None:
-    spec = two_cells.replicates[0].encoder
+    spec = two_cells.cell_seeds[0].encoder
     record = write(spec, "stopped")
     runs.write(replace(record, rivals="mine:byol:0"))
     found = [read_status(runs, record.key, spec, rivals=rivals) for rivals in ("mine:byol:0", "other:byol:0", "")]
@@ -85,7 +85,7 @@ def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
 def test_reading_the_status_writes_nothing(
     planned: Planning, two_cells: TableSpec, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
-    lease = hold(two_cells.replicates[0].encoder_key).folder / "lease.json"
+    lease = hold(two_cells.cell_seeds[0].encoder_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
 
     def times() -> dict[Path, int]:
@@ -99,17 +99,17 @@ def test_reading_the_status_writes_nothing(
 def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writing) -> None:
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
     assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
-    replicate = cell.replicates[0]
-    write(replicate.encoder, "done")
-    write(replicate.candidates[0], "diverged")
+    cell_seed = cell.cell_seeds[0]
+    write(cell_seed.encoder, "done")
+    write(cell_seed.candidates[0], "diverged")
     assert [run.status for run in planned(cell).runs] == ["done", "diverged", "missing", "missing"]
-    write(replicate.encoder, "diverged")
+    write(cell_seed.encoder, "diverged")
     assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
 
 
 def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: TableSpec) -> None:
-    replicates = tuple(replace(replicate, table="21") for replicate in two_cells.replicates)
-    other = replace(two_cells, experiment=read_table("21"), replicates=replicates)
+    cell_seeds = tuple(replace(cell_seed, table="21") for cell_seed in two_cells.cell_seeds)
+    other = replace(two_cells, experiment=read_table("21"), cell_seeds=cell_seeds)
     alone = planned(two_cells)
     both = planned(two_cells, other)
     assert [run.key for run in both.runs] == [run.key for run in alone.runs]
@@ -120,7 +120,7 @@ def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Table
 @pytest.mark.slow
 def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Planning, write: Writing) -> None:
     table = expand_table("3", "laptop", 1)
-    cell = next(replicate for replicate in table.replicates if replicate.cell == "linear_byol_dtd")
+    cell = next(cell_seed for cell_seed in table.cell_seeds if cell_seed.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
     whole = planned(table)
     rest = whole.without_datasets({"dtd-synthetic", "pets-synthetic"})
@@ -165,13 +165,13 @@ class Graph:
         self.states = states or {}
         self.asked = 0
         for table_spec in table_specs:
-            for replicate in table_spec.replicates:
-                self.encoders[replicate.encoder_key] = replicate.encoder
-                tried = {run_key(candidate): candidate for candidate in replicate.candidates}
+            for cell_seed in table_spec.cell_seeds:
+                self.encoders[cell_seed.encoder_key] = cell_seed.encoder
+                tried = {run_key(candidate): candidate for candidate in cell_seed.candidates}
                 own = {
-                    replicate.encoder_key: replicate.encoder,
+                    cell_seed.encoder_key: cell_seed.encoder,
                     **tried,
-                    replicate.evaluation_key: replicate.evaluation,
+                    cell_seed.evaluation_key: cell_seed.evaluation,
                 }
                 for key, spec in own.items():
                     if isinstance(spec, UntrainedEncoderSpec | ImportedEncoderSpec):

@@ -27,9 +27,9 @@ from harness.tracking.records import RunsFolder
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
-MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0]
+MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").cell_seeds[0]
 
-CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").replicates[0].evaluation
+CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").cell_seeds[0].evaluation
 
 
 def pretraining(key: str, hours: float) -> PlannedRun:

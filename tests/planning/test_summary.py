@@ -59,14 +59,14 @@ def test_a_run_begins_with_the_lines_of_its_dry_run(
 def test_the_summary_has_the_values_of_the_runs_and_marks_those_of_the_profile() -> None:
     study = Study("byol", set={"wd": 0.002, "evaluate.epochs": 3}, grid={"tau": [0, 0.9]})
     shown = read_values(study)
-    spec = study.resolved.table_specs[0].replicates[0].pretraining
+    spec = study.resolved.table_specs[0].cell_seeds[0].pretraining
     assert spec is not None
     assert shown["epochs"] == f"{spec.schedule.epochs}{PROFILE_MARK}"
     assert (shown["wd"], shown["evaluate.epochs"], shown["tau"], shown["optimizer"]) == ("0.002", "3", "0,0.9", "lars")
 
 
 def test_a_built_in_table_is_marked_only_if_it_is_scaled_down() -> None:
-    spec = expand_table("5b", "laptop", cell="byol").replicates[0].pretraining
+    spec = expand_table("5b", "laptop", cell="byol").cell_seeds[0].pretraining
     assert spec is not None
     assert read_values(Study("5b", cell="byol"))["batch_size"] == f"{spec.schedule.batch_size}{PROFILE_MARK}"
     assert read_values(Study("5b", cell="byol", profile="imagenet"))["batch_size"] == "4096"

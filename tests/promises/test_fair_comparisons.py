@@ -88,12 +88,12 @@ def test_no_file_contains_hidden_test_results(write: Callable[..., Record]) -> N
 @pytest.mark.parametrize("metric", ["pretrain.online_top1", "pretrain.top1", "pretrain.top5"])
 def test_only_the_best_cell_shows_the_test_score_of_its_pretraining(write: Callable[..., Record], metric: str) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
-    for replicate in expand_table("mine", "laptop").replicates:
-        if replicate.pretraining:
+    for cell_seed in expand_table("mine", "laptop").cell_seeds:
+        if cell_seed.pretraining:
             choice = {"metric": VALID_TOP1, "candidates": ["a"], "chosen": "a"}
-            score = 100 * replicate.pretraining.objective.tau_base
-            write(replicate.encoder, "done", results={metric: 100 - score})
-            write(replicate.evaluation, "done", results={TOP1: score}, selection=choice | {"scores": [score]})
+            score = 100 * cell_seed.pretraining.objective.tau_base
+            write(cell_seed.encoder, "done", results={metric: 100 - score})
+            write(cell_seed.evaluation, "done", results={TOP1: score}, selection=choice | {"scores": [score]})
     shown = harness.results("mine").query("metric == @metric")
     assert list(shown["cell"]) == ["tau_base0.99"]
 

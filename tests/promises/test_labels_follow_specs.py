@@ -37,7 +37,7 @@ def expand(*targets: str, **options: Any) -> TableSpec:
 
 
 def read_specs(table: TableSpec) -> dict[str, PretrainSpec]:
-    return {one.cell: one.pretraining for one in table.replicates if one.pretraining}
+    return {one.cell: one.pretraining for one in table.cell_seeds if one.pretraining}
 
 
 def read_views(table: TableSpec, setting: str) -> dict[str, list[float]]:
@@ -158,20 +158,20 @@ def test_there_is_no_untrained_row_unless_all_rows_start_from_its_network(rows: 
     method = (CHECKOUT / "examples/methods/vicreg.py").read_text()
     Path("wide.py").write_text(method.replace("recipe={", 'recipe={"model.width": 2,'))
     table = expand(write("mine.yaml", recipe="byol", **rows))
-    assert all(one.pretraining for one in table.replicates)
+    assert all(one.pretraining for one in table.cell_seeds)
 
 
 def test_the_untrained_row_stays_if_the_profile_gives_all_rows_one_network() -> None:
     cells = [{"id": "{encoder}", "grid": {"encoder": ["resnet50", "resnet101"]}}]
     table = expand(write("mine.yaml", cells=cells))
     assert UNTRAINED_CELL in table.cells
-    assert len({one.encoder.architecture for one in table.replicates}) == 1
+    assert len({one.encoder.architecture for one in table.cell_seeds}) == 1
 
 
 @pytest.mark.slow
 def test_a_cell_that_is_called_untrained_does_not_get_the_given_weights() -> None:
     file = write("mine.yaml", cells=[{"id": "trained"}, {"id": "random", "untrained": True}])
-    trained, random = expand(file, set={"weights": WEIGHTS}).replicates
+    trained, random = expand(file, set={"weights": WEIGHTS}).cell_seeds
     assert (random.encoder.kind, random.encoder.architecture) == ("random", trained.encoder.architecture)
     assert not random.encoder.describe_backbone().continues
 
@@ -196,8 +196,8 @@ def test_the_summary_and_the_notes_say_if_batch_norm_uses_a_part_of_the_batch(pr
 
 def test_the_profile_is_not_blamed_for_a_setting_that_follows_an_override() -> None:
     for size, scaled in ((256, []), (1024, [("schedule.bn_batch_size", 512)])):
-        (replicate,) = expand("simclr", set={"batch_size": size}, profile="imagenet-node").replicates
-        assert [(one.setting, one.here) for one in replicate.converted] == scaled
+        (cell_seed,) = expand("simclr", set={"batch_size": size}, profile="imagenet-node").cell_seeds
+        assert [(one.setting, one.here) for one in cell_seed.converted] == scaled
 
 
 # Values for all cells

@@ -77,7 +77,7 @@ def write_recipe(values: Mapping[str, Any], name: str = "mine.yaml", extends: st
 
 
 def list_specs(*targets: str, **options: Any) -> list[Any]:
-    return [one.pretraining for one in expand(*targets, **options).replicates if one.pretraining]
+    return [one.pretraining for one in expand(*targets, **options).cell_seeds if one.pretraining]
 
 
 @st.composite
@@ -108,7 +108,7 @@ def divide(values: Mapping[str, Any], places: Mapping[str, str], recipe: str, op
 
 
 def list_keys(table: TableSpec | None, with_baseline: bool) -> Any:
-    return table and [one.keys for one in table.replicates if with_baseline or one.cell != UNTRAINED_CELL]
+    return table and [one.keys for one in table.cell_seeds if with_baseline or one.cell != UNTRAINED_CELL]
 
 
 def check_command(values: dict[str, Any], places: dict[str, str], recipe: str, options: dict[str, Any]) -> None:
@@ -121,7 +121,7 @@ def check_command(values: dict[str, Any], places: dict[str, str], recipe: str, o
     assert list_keys(table, with_baseline) == list_keys(expected, with_baseline)
     if table is None:
         return
-    trained = [one for one in table.replicates if one.pretraining]
+    trained = [one for one in table.cell_seeds if one.pretraining]
     for name in values.keys() - {"data.views"}:
         applying = [one for one in trained if name not in table.declared[one.cell].unapplied]
         assert applying
@@ -241,10 +241,10 @@ def test_the_plan_says_which_row_cannot_apply_a_value(capsys: pytest.CaptureFixt
 
 
 def list_tuned_values(*targets: str, **options: Any) -> tuple[Any, ...]:
-    replicate = expand(*targets, **options).replicates[0]
-    spec: Any = replicate.pretraining
+    cell_seed = expand(*targets, **options).cell_seeds[0]
+    spec: Any = cell_seed.pretraining
     view = spec.data.views.second
-    probe = replicate.evaluation.data
+    probe = cell_seed.evaluation.data
     of_views = view.crop_scale, view.flip_prob, probe.crop_scale, probe.flip_prob
     return *of_views, spec.model.projector, spec.model.predictor, spec.optimizer.weight_decay
 

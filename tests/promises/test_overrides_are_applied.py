@@ -195,7 +195,7 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
 
     with watch_updates(edit_during_the_trials):
         run_here(*command)
-    assert expand_named("study.best").replicates[0].pretraining.objective.method == tried
+    assert expand_named("study.best").cell_seeds[0].pretraining.objective.method == tried
 
     def interrupt(_update: int) -> None:
         if saved_file("study").with_name("earlier-1.yaml").exists():

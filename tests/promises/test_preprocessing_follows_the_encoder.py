@@ -106,7 +106,7 @@ def test_a_normalisation_for_a_whole_table_singles_out_no_row() -> None:
     study = harness.Study("table5b", seeds=1, set={"data.mean": list(MEAN), "data.std": list(STD)})
     (table_spec,) = study.resolved.table_specs
     assert "untrained" in table_spec.cells
-    assert notable_replacements(table_spec.replicates) == {}
+    assert notable_replacements(table_spec.cell_seeds) == {}
 
 
 def test_stating_the_usual_normalisation_gives_the_same_run() -> None:

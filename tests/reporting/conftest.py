@@ -42,11 +42,11 @@ RESULTS = {
 
 def readable(table_spec: TableSpec) -> TableSpec:
     """Replace the run keys by readable ones such as `byol.0`, so that expected outputs do not depend on hashes."""
-    replicates = tuple(
+    cell_seeds = tuple(
         replace(m, encoder_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
-        for m in table_spec.replicates
+        for m in table_spec.cell_seeds
     )
-    return replace(table_spec, replicates=replicates)
+    return replace(table_spec, cell_seeds=cell_seeds)
 
 
 def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
@@ -131,13 +131,13 @@ def example() -> Callable[..., Table]:
         table_spec = table_spec_of(table, profile)
         store = MemoryStore()
         names = list_metric_names()
-        for replicate in table_spec.replicates:
-            fates = FATES[state][table_spec.cells.index(replicate.cell) % len(FATES[state])]
-            told = fates[replicate.seed % len(fates)]
-            of = replicate.encoder_key
-            to = replicate.evaluation_key
+        for cell_seed in table_spec.cell_seeds:
+            fates = FATES[state][table_spec.cells.index(cell_seed.cell) % len(FATES[state])]
+            told = fates[cell_seed.seed % len(fates)]
+            of = cell_seed.encoder_key
+            to = cell_seed.evaluation_key
             results = {
-                metric: made_up(replicate.cell, metric, replicate.seed) if told == "done" else math.nan
+                metric: made_up(cell_seed.cell, metric, cell_seed.seed) if told == "done" else math.nan
                 for metric in names
             }
             if told in ("failed", "diverged"):

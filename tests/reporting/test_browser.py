@@ -100,7 +100,7 @@ def test_the_page_fits_any_screen_width(page: Opened, width: int) -> None:
 def show_curves(page: Opened, folder: Path, losses: dict[str, list[float]]) -> None:
     """Open a page of Table 5b alone, in which all seeds of these cells report these losses, at equal distances."""
     report = sample_report(tables=("5b",))
-    by_key = {one.encoder_key: losses.get(one.cell, []) for one in report.table_specs[0].replicates}
+    by_key = {one.encoder_key: losses.get(one.cell, []) for one in report.table_specs[0].cell_seeds}
 
     class WithLosses(InMemoryResults):
         def curve(self, key: str) -> list[MetricPoint]:

@@ -17,7 +17,7 @@ from tests.support.messages import mentions
 def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")
     table_spec = expand_table("5b", "laptop", 2, "byol")
-    done = table_spec.replicates[0]
+    done = table_spec.cell_seeds[0]
     for key, kind, results in (
         (done.encoder_key, "pretrain", {"pretrain.loss": 0.5}),
         (done.evaluation_key, "linear", {"linear_imagenet.top1": 90.0}),
@@ -47,21 +47,21 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
     assert first["runs"]["encoder"]["commit"] == "c0ffee"
     assert first["runs"]["encoder"]["flags"] == {"collapsed": False}
     unfinished = second["runs"]["encoder"]
-    assert unfinished["key"] == table_spec.replicates[1].encoder_key
+    assert unfinished["key"] == table_spec.cell_seeds[1].encoder_key
     assert "state" not in unfinished
     text = "\n".join([*format_results(facts), *format_details(facts)])
     title, finished, pending, *_ = text.splitlines()  # the numbers come first
     assert mentions(title, "table5b:byol", "laptop")
     assert mentions(finished, 0, done.evaluation_key, "linear_imagenet.top1", 90)
-    assert mentions(pending, 1, table_spec.replicates[1].evaluation_key, "pending")
+    assert mentions(pending, 1, table_spec.cell_seeds[1].evaluation_key, "pending")
     assert mentions(text, done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515")
 
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
     table_spec = expand_table("9", "laptop", 1, "supervised_50x1")
     store = MemoryStore()
-    (replicate,) = table_spec.replicates
-    store.records[replicate.encoder_key] = make_record(replicate.encoder_key, "done", {"pretrain.top1": 99.0}, {})
+    (cell_seed,) = table_spec.cell_seeds
+    store.records[cell_seed.encoder_key] = make_record(cell_seed.encoder_key, "done", {"pretrain.top1": 99.0}, {})
     facts = explain_cell(table_spec, "supervised_50x1", store)
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"

@@ -8,7 +8,7 @@ import pytest
 
 import harness
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.reporting.formats.csv_files import render_details
 from harness.reporting.frame import tabulate_seed
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
@@ -19,15 +19,15 @@ from tests.support.memory_store import MemoryStore, make_record
 EIGHT = expand_table("8", "laptop", cell="byol")
 
 
-def replicate() -> CellReplicate:
+def cell_seed() -> CellSeed:
     """Return the runs for BYOL in Table 8 (laptop profile): pretraining, two fine-tuning runs, and the selection."""
-    (only,) = EIGHT.replicates
+    (only,) = EIGHT.cell_seeds
     return only
 
 
 def store(**states: str) -> MemoryStore:
     """Return a result store in which the named runs have the given states, and all other runs have not begun."""
-    keys = dict(zip(("encoder", "first", "second", "choice"), replicate().keys, strict=True))
+    keys = dict(zip(("encoder", "first", "second", "choice"), cell_seed().keys, strict=True))
     made = MemoryStore()
     for name, state in states.items():
         made.records[keys[name]] = make_record(keys[name], state, {"finetune.top1": 70.0, "finetune.valid.top1": 60.0})
@@ -54,17 +54,17 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 
     If a fine-tuning diverges, the cell stays `pending`, because another fine-tuning can still be selected.
     """
-    (row,) = tabulate_seed(replicate(), store(**states), ["finetune.top1"])
+    (row,) = tabulate_seed(cell_seed(), store(**states), ["finetune.top1"])
     assert (row["state"], row["value"]) == (state, top1)
 
 
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     results = store(encoder="done", first="done")
     said = collect_provenance([], [EIGHT], results, {})
-    assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())
-    choice = said["runs"][replicate().evaluation_key]
-    assert tuple(choice["candidates"]) == replicate().keys[1:3]
-    kinds = [said["runs"][key]["kind"] for key in replicate().keys]
+    assert set(said["runs"]) == set(cell_seed().keys) == set(EIGHT.runs())
+    choice = said["runs"][cell_seed().evaluation_key]
+    assert tuple(choice["candidates"]) == cell_seed().keys[1:3]
+    kinds = [said["runs"][key]["kind"] for key in cell_seed().keys]
     assert kinds == ["pretrain", "finetune", "finetune", "choice"]
 
 

@@ -143,7 +143,7 @@ def test_the_loss_of_every_pretraining_run_is_stored(small: Page) -> None:
     curves = json.loads(read(small).one("script", id="data").text)["curves"]
     (table_spec,) = small.table_specs
     for cell in table_spec.cells:
-        keys = {replicate.encoder_key for replicate in table_spec.replicates if replicate.cell == cell}
+        keys = {cell_seed.encoder_key for cell_seed in table_spec.cell_seeds if cell_seed.cell == cell}
         assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(filter(small.results.record, keys))
     (epochs_text,) = curves["epochs"]
     epochs = [float(epoch) for epoch in epochs_text.split()]

@@ -82,9 +82,9 @@ def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> N
     for name in table_ids():
         layout = layout_of(name)
         table_spec = expand_table(name, "imagenet")
-        for replicate in table_spec.replicates:
-            key = replicate.evaluation_key
-            results = {metric: one.mean for metric, one in layout.paper.get(replicate.cell, {}).items()}
+        for cell_seed in table_spec.cell_seeds:
+            key = cell_seed.evaluation_key
+            results = {metric: one.mean for metric, one in layout.paper.get(cell_seed.cell, {}).items()}
             if key in store.records:
                 results |= store.records[key].results
             store.records[key] = make_record(key, "done", results)

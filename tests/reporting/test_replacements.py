@@ -88,7 +88,7 @@ def test_settings_that_are_tuned_for_some_rows_are_noted(example: Build, tuned_p
 def test_settings_that_are_tuned_for_most_rows_are_noted_too(tuned_profile: str) -> None:
     shown = set(FIGURES["raft5"].cells["raft3"])
     replaced = notable_replacements(
-        replicate for replicate in expand_table("raft3", tuned_profile).replicates if replicate.cell in shown
+        cell_seed for cell_seed in expand_table("raft3", tuned_profile).cell_seeds if cell_seed.cell in shown
     )
     taus = {}
     for cell, told in replaced.items():

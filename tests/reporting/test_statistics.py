@@ -34,12 +34,12 @@ from tests.support.memory_store import MemoryStore, make_record
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
-(BYOL,) = expand_table("5b", "laptop", 1, "byol").replicates
+(BYOL,) = expand_table("5b", "laptop", 1, "byol").cell_seeds
 
 
 def _seed(subject: str | None, evaluation: str | None, value: float | None = None, seed: int = 0) -> dict[str, Any]:
     """Return the row of a seed whose pretraining and evaluation have these states, on a dataset of two classes."""
-    replicate = replace(BYOL, cell="c", seed=seed)
+    cell_seed = replace(BYOL, cell="c", seed=seed)
     store = MemoryStore()
     if subject:
         store.records[BYOL.encoder_key] = make_record(BYOL.encoder_key, subject)
@@ -47,7 +47,7 @@ def _seed(subject: str | None, evaluation: str | None, value: float | None = Non
         results = {} if value is None else {TOP1: value}
         store.records[BYOL.evaluation_key] = make_record(BYOL.evaluation_key, evaluation, results)
     with assume_datasets({"digits": replace(dataset_facts("digits"), classes=2)}):
-        (row,) = tabulate_seed(replicate, store, [TOP1])
+        (row,) = tabulate_seed(cell_seed, store, [TOP1])
     return row
 
 
@@ -161,7 +161,7 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
     ):
         table_spec = expand_table("3", "imagenet", cell=cell)
         store = MemoryStore()
-        subject = table_spec.replicates[0].encoder_key
+        subject = table_spec.cell_seeds[0].encoder_key
         store.records[subject] = make_record(subject, "diverged")
         made = build_table(layout, table_spec, store)
         number = made.numbers[cell, metric]
@@ -180,8 +180,8 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     small = expand_table("5b", "cifar10")
     paper = expand_table("5b", "imagenet")
     store = MemoryStore()
-    for replicate in small.replicates:
-        store.records[replicate.evaluation_key] = make_record(replicate.evaluation_key, "done", {TOP1: 50.0})
+    for cell_seed in small.cell_seeds:
+        store.records[cell_seed.evaluation_key] = make_record(cell_seed.evaluation_key, "done", {TOP1: 50.0})
     made = build_table(read_table_layout("5b"), paper, store)
     assert {number.status for number in made.numbers.values()} == {"pending"}
 

@@ -77,7 +77,7 @@ def _table_spec(profile: str, cell: str | None = None) -> TableSpec:
 
 
 def _keys(table_spec: TableSpec) -> list[str]:
-    return list(dict.fromkeys(key for m in table_spec.replicates for key in (m.encoder_key, m.evaluation_key)))
+    return list(dict.fromkeys(key for m in table_spec.cell_seeds for key in (m.encoder_key, m.evaluation_key)))
 
 
 def _record(key: str, told: Told, started: float) -> Record:
@@ -114,21 +114,21 @@ def _check(number: CellNumber, table_spec: TableSpec, world: Mapping[str, Told |
     values = {}
     fates = []
     collapsed = 0
-    for replicate in table_spec.replicates:
-        if replicate.cell != number.cell:
+    for cell_seed in table_spec.cell_seeds:
+        if cell_seed.cell != number.cell:
             continue
-        evaluation = world.get(replicate.evaluation_key)
-        subject = world.get(replicate.encoder_key)
+        evaluation = world.get(cell_seed.evaluation_key)
+        subject = world.get(cell_seed.encoder_key)
         fate = _fate([evaluation, subject])
         if fate == "diverged":
-            values[replicate.seed] = CHANCE[table_spec.profile]
+            values[cell_seed.seed] = CHANCE[table_spec.profile]
         elif fate == "done":
             assert evaluation is not None
             value = evaluation.results.get(number.metric)
             if value is None:
                 fate = "not recorded"
             elif math.isfinite(value):
-                values[replicate.seed] = value
+                values[cell_seed.seed] = value
             else:
                 fate = "failed"  # a seed that finished without a number is not part of the mean
         fates.append(fate)
@@ -214,7 +214,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
     table_spec = _table_spec("imagenet")
     good = Told("done", dict.fromkeys(METRICS, 50.0))
     world: dict[str, Told | None] = dict.fromkeys(_keys(table_spec), good)
-    first, second, third = (replicate.evaluation_key for replicate in table_spec.replicates[:3])
+    first, second, third = (cell_seed.evaluation_key for cell_seed in table_spec.cell_seeds[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
     _check_all(table_spec, _read(world), world)
 
@@ -227,7 +227,7 @@ def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
     encoder = CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl"
     study = Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32})
     lines = study.run().lines
-    probe = study.resolved.table_specs[0].replicates[0].evaluation_config
+    probe = study.resolved.table_specs[0].cell_seeds[0].evaluation_config
     assert probe.cross_validates
     assert mentions("\n".join(lines), probe.title, probe.note)
     assert any(mentions(line, "few", 6, INTERVAL_NAME) for line in lines), "the number of test images"

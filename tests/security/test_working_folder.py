@@ -146,7 +146,7 @@ def test_no_command_imports_from_the_working_folder(
             encode_jpeg(generate_picture(number % 3, number)),
         )
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
-    spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
+    spec = expand_table("5b", "laptop", seeds=1).cell_seeds[0].encoder
 
     port = free_port()
     commands = [

@@ -97,7 +97,7 @@ def list_wrong_numbers(key: str, length: int) -> list[float]:
 
 
 def expand(**options: Any) -> Any:
-    return Study(RECIPE, **options).resolved.table_specs[0].replicates[0]
+    return Study(RECIPE, **options).resolved.table_specs[0].cell_seeds[0]
 
 
 def names_option_and_number(error: ConfigError, key: str, number: float) -> bool:
@@ -174,8 +174,8 @@ def test_numbers_that_do_not_fit_together_are_refused_with_their_option(evaluati
     ],
 )
 def test_an_unusual_number_is_accepted(key: str, value: Any) -> None:
-    replicate = expand(set={key: value})
-    found = replicate.evaluation if key.startswith("evaluate.") else replicate.encoder
+    cell_seed = expand(set={key: value})
+    found = cell_seed.evaluation if key.startswith("evaluate.") else cell_seed.encoder
     for name in key.removeprefix("evaluate.").split("."):
         found = getattr(found, name)
     assert found == value
@@ -193,7 +193,7 @@ def test_a_wrong_number_for_an_example_method_is_refused(method: Path) -> None:
 
 
 def test_a_run_that_was_recorded_beyond_the_bounds_stays_readable(tmp_path: Path) -> None:
-    probe = expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation
+    probe = expand_table("5b", "laptop", 1, "byol").cell_seeds[0].evaluation
     probe = replace(probe, data=replace(probe.data, flip_prob=50.0))
     runs = RunsFolder(tmp_path / "runs")
     assert read_spec(runs, write_spec(runs, probe)) == probe

@@ -17,9 +17,9 @@ def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
     """
     compared: dict[str, set[tuple[str, ...]]] = {}
     for table in table_ids():
-        for replicate in expand_table(table, "laptop", seeds=1).replicates:
-            if isinstance(replicate.evaluation, ChoiceSpec):
-                for key in replicate.evaluation.candidates:
-                    compared.setdefault(key, set()).add(replicate.evaluation.candidates)
+        for cell_seed in expand_table(table, "laptop", seeds=1).cell_seeds:
+            if isinstance(cell_seed.evaluation, ChoiceSpec):
+                for key in cell_seed.evaluation.candidates:
+                    compared.setdefault(key, set()).add(cell_seed.evaluation.candidates)
     assert compared
     assert all(len(candidates) == 1 for candidates in compared.values())

@@ -76,7 +76,7 @@ def test_a_custom_dataset_is_not_synthetic_because_of_its_name(tmp_path: Path) -
 
 
 def test_a_digest_covers_the_facts_of_its_own_dataset_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    pets, dtd = (expand_table("3", "imagenet", 1, f"linear_byol_{name}").replicates[0] for name in ("pets", "dtd"))
+    pets, dtd = (expand_table("3", "imagenet", 1, f"linear_byol_{name}").cell_seeds[0] for name in ("pets", "dtd"))
     specs = (pets.evaluation, dtd.evaluation)
     before = list(map(code_digest, specs))
     replace_facts(monkeypatch, "pets", replace(dataset_facts("pets"), metric="top1"))

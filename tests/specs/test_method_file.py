@@ -113,7 +113,7 @@ def pretrainings(method: str, profile: str, *options: str) -> list[PretrainSpec]
     """Return the pretraining specs of a sweep with an example method."""
     path = str(EXAMPLE_METHODS[method])
     declare(["sweep", "byol_r50_300ep", "--method", path, "--name", profile, "--profile", profile, *options])
-    return [one.pretraining for one in expand_table(profile, profile).replicates if one.pretraining]
+    return [one.pretraining for one in expand_table(profile, profile).cell_seeds if one.pretraining]
 
 
 def test_the_recipe_matches_the_paper_at_full_scale() -> None:
@@ -172,14 +172,14 @@ def test_the_untrained_row_follows_the_recipe() -> None:
     source = EXAMPLE_METHODS["dino"].read_text().replace("recipe={", 'recipe={"model.width": 2,')
     Path("wide.py").write_text(source)
     declare(["sweep", "byol_r50_300ep", "--method", "wide.py", "--set", "model.projector=8,8", "--name", "wide"])
-    trained, untrained = expand_table("wide", "laptop").replicates
+    trained, untrained = expand_table("wide", "laptop").cell_seeds
     assert trained.encoder.architecture == untrained.encoder.architecture == ("resnet_tiny", 2, "batch")
 
 
 def probes(method: str, profile: str, **options: Any) -> list[Any]:
     """Return the evaluations of an example method, of BYOL and, with a small profile, of the untrained encoder."""
     study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **options)
-    return [one.evaluation_config for one in study.resolved.table_specs[0].replicates]
+    return [one.evaluation_config for one in study.resolved.table_specs[0].cell_seeds]
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_an_example_has_the_probe_of_its_release(name: str, rate: float, release
     assert (own.optimizer, own.weight_decay, own.epochs, own.batch_size) == released
     assert rate in sorted(own.learning_rates)[1:-1]
     assert len(own.learning_rates) == len(byol.learning_rates)
-    assert byol == expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation_config
+    assert byol == expand_table("5b", "imagenet", 1, "byol").cell_seeds[0].evaluation_config
 
 
 def test_a_profile_shortens_a_probe_but_keeps_its_learning_rates() -> None:
@@ -222,7 +222,7 @@ def test_user_evaluation_settings_override_the_method_probe() -> None:
 def test_the_multi_crop_examples_follow_their_releases() -> None:
     """Compare with DINO's command for ResNet-50 and LeJEPA's table of views, both in the README of the release."""
     study = Study(method=[EXAMPLE_METHODS["dino"], EXAMPLE_METHODS["lejepa"]], profile="imagenet", seeds=1)
-    dino, lejepa = (one.pretraining for one in study.resolved.table_specs[0].replicates if one.pretraining)
+    dino, lejepa = (one.pretraining for one in study.resolved.table_specs[0].cell_seeds if one.pretraining)
     assert (dino.optimizer.name, dino.optimizer.base_lr, dino.optimizer.weight_decay) == ("sgd", 0.03, 1e-4)
     assert [view.crop_scale for view, _ in dino.sized_views()] == 2 * [(0.14, 1)] + 8 * [(0.05, 0.14)]
     assert [(view.blur_prob, view.solarize_prob) for view, _ in lejepa.sized_views()] == 8 * [(0.5, 0.2)]

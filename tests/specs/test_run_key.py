@@ -24,7 +24,7 @@ GOLDEN = GOLDEN_FOLDER / "keys"
 
 
 def _byol() -> PretrainSpec:
-    subject = expand_table("5b", "imagenet", 1, "byol").replicates[0].encoder
+    subject = expand_table("5b", "imagenet", 1, "byol").cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -39,9 +39,9 @@ def _objective(**changes: Any) -> str:
 def _keys(table: str, profile: str) -> dict[str, dict[str, dict[str, str]]]:
     """Return the keys of a table's runs, by cell and seed."""
     keys: dict[str, dict[str, dict[str, str]]] = {}
-    for replicate in expand_table(table, profile).replicates:
-        both = {"subject": replicate.encoder_key, "evaluation": replicate.evaluation_key}
-        keys.setdefault(replicate.cell, {})[f"seed {replicate.seed}"] = both
+    for cell_seed in expand_table(table, profile).cell_seeds:
+        both = {"subject": cell_seed.encoder_key, "evaluation": cell_seed.evaluation_key}
+        keys.setdefault(cell_seed.cell, {})[f"seed {cell_seed.seed}"] = both
     return keys
 
 
@@ -122,7 +122,7 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
     If `data.view` adds no other augmentation, the run key is the same as without `data.view`.
     """
     plain_one, changed = (
-        expand_table("7", "imagenet", 1, cell).replicates[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
+        expand_table("7", "imagenet", 1, cell).cell_seeds[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
     )
     assert isinstance(plain_one, LinearSpec)
     assert isinstance(changed, LinearSpec)
@@ -134,12 +134,12 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
 
     assert key(flip_prob=0.1, crop_scale=(0.2, 0.9)) == run_key(changed) != key(hue=0.2)
     off = {"color_jitter_prob": 0.0, "grayscale_prob": 0.0, "blur_prob": 0.0, "solarize_prob": 0.0}
-    assert key(**off) == run_key(plain_one) == expand_table("1a", "imagenet", 1, "byol").replicates[0].evaluation_key
+    assert key(**off) == run_key(plain_one) == expand_table("1a", "imagenet", 1, "byol").cell_seeds[0].evaluation_key
 
 
 def test_a_probe_without_augmentations_ignores_their_settings() -> None:
     plain_one, with_view = (
-        expand_table("7", "imagenet", 1, cell).replicates[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
+        expand_table("7", "imagenet", 1, cell).cell_seeds[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
     )
     other_crops = replace(plain_one, data=replace(plain_one.data, crop_scale=(0.5, 0.6), flip_prob=0.1))
     (key,) = {run_key(replace(spec, augment=False)) for spec in (plain_one, with_view, other_crops)}
@@ -158,7 +158,7 @@ def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int,
 @pytest.mark.parametrize("cell", ["byol", "pred_ema_beta1"])
 def test_every_field_affects_the_key(cell: str) -> None:
     """Check that every setting affects the run key: otherwise two different runs would count as one."""
-    spec = expand_table("5b", "imagenet", 1, cell).replicates[0].encoder
+    spec = expand_table("5b", "imagenet", 1, cell).cell_seeds[0].encoder
     raw = to_json_value(spec)
     seen = {run_key(spec)}
     for *parents, last in _leaves(raw):

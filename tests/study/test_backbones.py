@@ -57,7 +57,7 @@ def expand(*settings: str, name: str = "mine", options: tuple[str, ...] = ()) ->
 
 
 def pretraining(*settings: str, name: str = "mine") -> PretrainSpec:
-    spec = expand(*SHORT, *settings, name=name).replicates[0].pretraining
+    spec = expand(*SHORT, *settings, name=name).cell_seeds[0].pretraining
     assert spec is not None
     return spec
 
@@ -94,7 +94,7 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset) -> None:
             features = task.state.method.get_submodule(name)(views).cpu()
             torch.testing.assert_close(features, given(views.cpu()), rtol=1e-3, atol=1e-3)
     both = expand(*SHORT, "model.calibrate_norms=true", name="both", options=("--grid", "model.weights=null,start.pth"))
-    assert both.replicates[0].encoder_key == run_key(pretraining(name="plain"))
+    assert both.cell_seeds[0].encoder_key == run_key(pretraining(name="plain"))
 
 
 @pytest.mark.slow
@@ -106,14 +106,14 @@ def test_weights_are_identified_by_their_content() -> None:
     assert run_key(pretraining("model.weights=copy.pth", name="copied")) == first
     save_resnet("start.pth")
     assert run_key(pretraining("model.weights=start.pth", name="changed")) != first
-    assert expand_table("mine", "laptop").replicates[0].encoder_key == first
+    assert expand_table("mine", "laptop").cell_seeds[0].encoder_key == first
 
 
 def test_a_file_trains_from_scratch_even_under_the_name_of_a_resnet(digits: Dataset) -> None:
     """Check that the file's weights are not loaded, and that the untrained row is where the training starts."""
     loads = "\n\ndef load_weights(encoder):\n    encoder[0].weight.data.fill_(0.5)\n"
     write_python_encoder(Path("resnet18.py"), PYTHON_ENCODER + loads)
-    trained, untrained = expand(*SHORT, "model.encoder=resnet18.py").replicates
+    trained, untrained = expand(*SHORT, "model.encoder=resnet18.py").cell_seeds
     assert trained.pretraining is not None
     runs = read_site().runs
     with closing(begin(trained.pretraining, digits)) as task:
@@ -127,7 +127,7 @@ def test_a_profile_keeps_a_named_backbone() -> None:
     write_python_encoder(Path("net.py"))
     Path("cell.yaml").write_text("cells: [{id: own, set: {model.encoder: net.py}}]")
     declare(["run", "cell.yaml"])
-    spec = expand_table("cell", "laptop").replicates[0].encoder
+    spec = expand_table("cell", "laptop").cell_seeds[0].encoder
     assert spec.architecture[0] == "Sequential"
 
 
@@ -144,12 +144,12 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
 @pytest.mark.slow
 def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
     """Check a pretrained encoder against timm's own model with the exported tensors."""
-    replicate = expand(
+    cell_seed = expand(
         *SHORT, *TINY_VIT, "evaluate.epochs=1", "model.projector=16,8", "model.predictor=16,8"
-    ).replicates[0]
+    ).cell_seeds[0]
     runs = read_site().runs
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    for spec in (replicate.encoder, replicate.evaluation):
+    for spec in (cell_seed.encoder, cell_seed.evaluation):
         assert execute_run(write_spec(runs, spec), context).state == "done"
     assert main(["export", "mine", "--out", "vit.safetensors"]) == 0
     with safe_open("vit.safetensors", "pt") as file:
@@ -160,7 +160,7 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
     theirs.load_state_dict(load_file("vit.safetensors"))
     assert theirs.pos_embed.shape == (1, 1 + (16 // 4) ** 2, 12)  # built for the run's 16 px, and not for 224
     images = torch.randn(2, 3, 16, 16)
-    torch.testing.assert_close(load_encoder(runs, replicate.encoder_key).eval()(images), theirs.eval()(images))
+    torch.testing.assert_close(load_encoder(runs, cell_seed.encoder_key).eval()(images), theirs.eval()(images))
     assert importlib.import_module("harness").load_encoder("mine").features == 12
     with closing(begin(pretraining("model.weights=mine", name="further"), digits)) as task:
         torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))
@@ -241,7 +241,7 @@ def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], ob
     write(Path("model"), family)
     settings = ("model.weights=model", "data.image_size=48", "data.views.further.local.count=1")
     settings += ("data.views.further.local.size=0.75",)
-    spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
+    spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).cell_seeds[0].pretraining
     assert spec is not None
     views = draw_noise_views([48, 48, 36], 4, 0, CPU, torch.float32)
     losses = []

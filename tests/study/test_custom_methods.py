@@ -35,7 +35,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def subjects(sweep: str) -> list[PretrainSpec]:
     """Return the pretraining runs of a sweep."""
-    return [replicate.pretraining for replicate in expand_table(sweep, "laptop").replicates if replicate.pretraining]
+    return [cell_seed.pretraining for cell_seed in expand_table(sweep, "laptop").cell_seeds if cell_seed.pretraining]
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
@@ -112,8 +112,8 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
 
     def evaluation_keys(name: str) -> dict[str, str]:
-        replicates = expand_table(name, "laptop").replicates
-        return {one.cell: one.evaluation_key for one in replicates if one.cell != UNTRAINED_CELL}
+        cell_seeds = expand_table(name, "laptop").cell_seeds
+        return {one.cell: one.evaluation_key for one in cell_seeds if one.cell != UNTRAINED_CELL}
 
     together = evaluation_keys("all")
     assert together == evaluation_keys("a") | evaluation_keys("b") | evaluation_keys("c")
@@ -129,8 +129,8 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 def test_the_sweep_of_the_examples(profile: str) -> None:
     """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is shared with Table 5b."""
     declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])
-    replicates = expand_table("all-methods", profile).replicates
-    rows = {m.cell: m.pretraining for m in replicates if m.pretraining and m.seed == 0}
+    cell_seeds = expand_table("all-methods", profile).cell_seeds
+    rows = {m.cell: m.pretraining for m in cell_seeds if m.pretraining and m.seed == 0}
     assert list(rows)[:2] == ["byol", "simclr"]
     assert sorted(list(rows)[2:]) == sorted(path.stem for path in EXAMPLE_METHODS["vicreg"].parent.glob("*.py"))
     assert run_key(rows["byol"]) in expand_table("5b", profile, cell="byol").runs()

@@ -211,8 +211,8 @@ def test_one_missing_dataset_holds_back_only_its_cells(
     for table in ("3", other_table):
         table_spec = expand_table(table, "imagenet", seeds=1)
         runs = table_spec.runs()
-        for replicate in table_spec.replicates:
-            keys = [key for key in replicate.keys if key in runs]
+        for cell_seed in table_spec.cell_seeds:
+            keys = [key for key in cell_seed.keys if key in runs]
             expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
     assert started == expected
     told = capsys.readouterr()

@@ -69,9 +69,9 @@ def finish(write: Callable[..., Record]) -> Finish:
     """Return a function that records the results of a cell's evaluation and returns its run key."""
 
     def record(table: str, profile: str, cell: str, results: dict[str, float]) -> str:
-        (replicate,) = expand_table(table, profile, cell=cell).replicates
-        read_site().runs.write(write(replicate.evaluation, "done", results=results))
-        return replicate.evaluation_key
+        (cell_seed,) = expand_table(table, profile, cell=cell).cell_seeds
+        read_site().runs.write(write(cell_seed.evaluation, "done", results=results))
+        return cell_seed.evaluation_key
 
     return record
 
@@ -99,10 +99,10 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     (whole,), (chosen,) = resolved.table_specs, resolved.requested
     assert len(chosen.cells) == CUSTOM_CELLS[table]
     assert not any(spec.is_pretraining for spec in chosen.runs().values())
-    protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}
-    for replicate in chosen.replicates:
-        assert replicate.encoder.is_imported
-        assert replicate.evaluation_config == protocols[whole.custom_cells[replicate.cell].repeats, replicate.seed]
+    protocols = {(cell_seed.cell, cell_seed.seed): cell_seed.evaluation_config for cell_seed in whole.cell_seeds}
+    for cell_seed in chosen.cell_seeds:
+        assert cell_seed.encoder.is_imported
+        assert cell_seed.evaluation_config == protocols[whole.custom_cells[cell_seed.cell].repeats, cell_seed.seed]
     (layout,) = resolved.layouts.values()
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert [shown.count(cell) for cell in chosen.cells] == [1] * CUSTOM_CELLS[table]

@@ -62,7 +62,7 @@ def make_command(command: str, options: str, settings: Mapping[str, object] = TI
 
 
 def find_pretraining(experiment: harness.Experiment, profile: str = "laptop") -> PretrainSpec:
-    spec = expand_experiment(experiment, profile).replicates[0].pretraining
+    spec = expand_experiment(experiment, profile).cell_seeds[0].pretraining
     assert spec is not None
     return spec
 
@@ -163,7 +163,7 @@ def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -
     apart = harness.experiment(EXAMPLE, data="photos", evaluate_on="garden", set=TINY)
     assert any(mentions(line, tested, "garden", "photos") for line in capsys.readouterr().err.splitlines())
     assert find_pretraining(apart).images == len(FILES)
-    evaluations = {one.cell: one.evaluation.data.dataset for one in expand_experiment(apart, "laptop").replicates}
+    evaluations = {one.cell: one.evaluation.data.dataset for one in expand_experiment(apart, "laptop").cell_seeds}
     assert evaluations == {"byol_r18": "garden", "untrained": "garden"}
 
     together = harness.experiment(EXAMPLE, data="garden", evaluate_on="./garden", set=TINY)
@@ -203,8 +203,8 @@ def test_a_sweep_on_images_without_labels() -> None:
     sweep = f"sweep byol_r50_300ep --data dataset:photos {batch}"
     declare([*sweep.split(), "--evaluate-on", "digits", "--name", "other"])
     declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
-    other = expand_table("other", "laptop").replicates[0]
-    (alone,) = expand_table("alone", "laptop").replicates
+    other = expand_table("other", "laptop").cell_seeds[0]
+    (alone,) = expand_table("alone", "laptop").cell_seeds
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
     assert alone.keys == (other.encoder_key,)
 

@@ -60,7 +60,7 @@ def expand(*methods: str, **options: Any) -> TableSpec:
 
 def list_keys(table_spec: TableSpec, row: str) -> list[str]:
     """Return the keys of the pretraining runs of a row."""
-    return [one.encoder_key for one in table_spec.replicates if table_spec.declared[one.cell].row == row]
+    return [one.encoder_key for one in table_spec.cell_seeds if table_spec.declared[one.cell].row == row]
 
 
 def read_legend(study: Study) -> list[str]:
@@ -77,7 +77,7 @@ def test_the_multiplier_scales_the_step_of_a_class_with_its_own_predictor(source
     for multiplier in (1, 10):
         values = {MULTIPLIER: multiplier, "schedule.warmup_epochs": 0}
         method = write_class(f"recipe={values}" if source == "recipe" else "", **WITH_PREDICTOR)
-        spec = expand(method, set=values if source == "override" else {}).replicates[0].pretraining
+        spec = expand(method, set=values if source == "override" else {}).cell_seeds[0].pretraining
         assert spec is not None
         spec = replace(spec, schedule=replace(spec.schedule, batch_size=8, bn_batch_size=8))
         state = initial_state(spec, method_file=Path(method))
@@ -108,7 +108,7 @@ def test_a_part_with_the_name_of_a_setting_does_not_count_as_reading_it() -> Non
     ["self.widths = spec.model.projector", "model = spec.model; model.projector", "vars(spec.model)", "import mylab"],
 )
 def test_a_class_that_may_read_a_setting_gets_it(init: str) -> None:
-    spec = expand(write_class(init=init), set={"projector": [8, 8]}).replicates[0].pretraining
+    spec = expand(write_class(init=init), set={"projector": [8, 8]}).cell_seeds[0].pretraining
     assert spec is not None
     assert spec.model.projector == (8, 8)
 
@@ -147,7 +147,7 @@ def test_a_value_without_effect_in_the_recipe_of_a_method_is_refused(recipe: dic
 
 def test_a_recipe_may_describe_a_class_or_depend_on_overrides() -> None:
     def resolve(decorator: str, **overrides: Any) -> PretrainSpec:
-        spec = expand(write_class(decorator), set=overrides).replicates[0].pretraining
+        spec = expand(write_class(decorator), set=overrides).cell_seeds[0].pretraining
         assert spec is not None
         return spec
 
@@ -295,7 +295,7 @@ def test_an_evaluation_setting_needs_only_one_run_that_it_affects() -> None:
 
 def test_a_grid_may_vary_only_the_second_evaluation() -> None:
     swept = expand("byol", evaluate=["linear", "knn"], grid={"evaluate.neighbours": [3, 5]})
-    knn = [one.evaluation for one in swept.replicates if one.pretraining and one.evaluation.kind == "knn"]
+    knn = [one.evaluation for one in swept.cell_seeds if one.pretraining and one.evaluation.kind == "knn"]
     assert [vars(spec)["neighbours"] for spec in knn] == [(3,), (5,)]
 
 
@@ -314,5 +314,5 @@ def test_a_probe_uses_the_crop_and_flip_of_its_view(
     values: dict[str, Any], crop: tuple[float, float], flip: float
 ) -> None:
     Path("mine.yaml").write_text("extends: byol\nfirst: {crop_scale: [0.7, 0.9], flip_prob: 0.5}")
-    data = expand("byol", set=values).replicates[0].evaluation.data
+    data = expand("byol", set=values).cell_seeds[0].evaluation.data
     assert (data.crop_scale, data.flip_prob) == (crop, flip)

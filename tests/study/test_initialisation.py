@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.study.study import Study
@@ -18,11 +18,11 @@ from harness.training.pretraining import build_pretraining_state
 pytestmark = pytest.mark.usefixtures("elsewhere")
 
 
-def expand(**settings: str) -> tuple[CellReplicate, CellReplicate]:
+def expand(**settings: str) -> tuple[CellSeed, CellSeed]:
     """Return a pretraining spec with the laptop profile, and its untrained baseline."""
     model = {f"model.{name}": value for name, value in settings.items()}
     study = Study("byol_r50_300ep", profile="laptop", seeds=1, set=model)
-    trained, untrained = study.resolved.table_specs[0].replicates
+    trained, untrained = study.resolved.table_specs[0].cell_seeds
     return trained, untrained
 
 

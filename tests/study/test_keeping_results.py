@@ -97,7 +97,7 @@ def test_only_its_key_retires_or_deletes_a_pretraining_run(
     name: str, has_index: bool, runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", "5b", "--cell", "byol", "--seeds", "1"]) == 0
-    (byol,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    (byol,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
     if not has_index:  # as in a results directory from an earlier version
         shutil.rmtree("index")
         name = name if ":" in name else "table5b:byol"

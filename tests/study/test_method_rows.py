@@ -67,7 +67,7 @@ def _select(table: str, *paths: str, profile: str = "imagenet") -> ResolvedStudy
 
 
 def _pretrainings(resolved: ResolvedStudy) -> dict[str, PretrainSpec]:
-    return {one.cell: one.pretraining for one in resolved.table_specs[0].replicates if one.pretraining}
+    return {one.cell: one.pretraining for one in resolved.table_specs[0].cell_seeds if one.pretraining}
 
 
 @pytest.mark.parametrize(
@@ -79,13 +79,13 @@ def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int
     resolved = Study(table, method=mine, profile="imagenet").resolved
     (whole,), (chosen,) = resolved.table_specs, resolved.requested
     assert len(chosen.cells) == cells
-    of_byol = {(replicate.cell, replicate.seed): replicate for replicate in whole.replicates}
-    for replicate in chosen.replicates:
-        byol = of_byol[whole.custom_cells[replicate.cell].repeats, replicate.seed]
-        assert replicate.pretraining.objective.name == "own"
-        model = replace(replicate.pretraining.model, predictor=byol.pretraining.model.predictor)
-        assert replace(replicate.pretraining, objective=byol.pretraining.objective, model=model) == byol.pretraining
-        assert replicate.evaluation_config == byol.evaluation_config
+    of_byol = {(cell_seed.cell, cell_seed.seed): cell_seed for cell_seed in whole.cell_seeds}
+    for cell_seed in chosen.cell_seeds:
+        byol = of_byol[whole.custom_cells[cell_seed.cell].repeats, cell_seed.seed]
+        assert cell_seed.pretraining.objective.name == "own"
+        model = replace(cell_seed.pretraining.model, predictor=byol.pretraining.model.predictor)
+        assert replace(cell_seed.pretraining, objective=byol.pretraining.objective, model=model) == byol.pretraining
+        assert cell_seed.evaluation_config == byol.evaluation_config
     (layout,) = resolved.layouts.values()
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert [shown.count(cell) for cell in chosen.cells] == [1] * cells
@@ -177,9 +177,9 @@ def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: 
         return re.findall(r"table(\w+)-with-mine", advice)
 
     assert advised("laptop") == ["1a", "16"]
-    (replicate,) = expand_table("1a", "laptop", seeds=1, cell="byol").replicates
-    assert replicate.evaluation_key in {run.key for run in Study("1a", method=[mine, "byol"]).plan().todo}
-    read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: 90.0}))
+    (cell_seed,) = expand_table("1a", "laptop", seeds=1, cell="byol").cell_seeds
+    assert cell_seed.evaluation_key in {run.key for run in Study("1a", method=[mine, "byol"]).plan().todo}
+    read_site().runs.write(write(cell_seed.evaluation, "done", results={TOP1: 90.0}))
     assert advised("laptop") == ["16"]
     assert advised("imagenet") == []
 
@@ -216,8 +216,8 @@ def test_the_column_and_its_figure_show_the_methods_results(
 ) -> None:
     table = _add_method("16", mine)
     for cell, top1 in (("custom.mine_4096", 60.0), ("custom.mine_256", 57.5)):
-        (replicate,) = expand_table(table, "imagenet", seeds=1, cell=cell).replicates
-        read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: top1}))
+        (cell_seed,) = expand_table(table, "imagenet", seeds=1, cell=cell).cell_seeds
+        read_site().runs.write(write(cell_seed.evaluation, "done", results={TOP1: top1}))
     assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--seeds", "1"]) == 0
     lines = capfd.readouterr().out.splitlines()
     heading = next(line for line in lines if line.startswith("|"))
@@ -283,7 +283,7 @@ def test_make_passes_methods_and_label() -> None:
 def test_only_a_small_profile_gives_moco_and_dino_batch_norm_in_their_heads(name: str, outputs: int) -> None:
     for profile, head_norm in (("laptop", True), ("imagenet", False)):
         study = Study(harness.experiment(method=EXAMPLES / f"{name}.py"), profile=profile, seeds=1)
-        spec = study.resolved.table_specs[0].replicates[0].pretraining
+        spec = study.resolved.table_specs[0].cell_seeds[0].pretraining
         assert (spec.objective.settings["head_norm"], spec.model.projector[-1]) == (head_norm, outputs)
 
 
@@ -291,4 +291,4 @@ def test_a_method_of_the_same_name_may_lack_settings_that_a_profile_scales(tmp_p
     path = tmp_path / "mine.py"
     path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
     study = Study(harness.experiment(method=path), seeds=1)
-    assert study.resolved.table_specs[0].replicates[0].pretraining.objective.settings == {}
+    assert study.resolved.table_specs[0].cell_seeds[0].pretraining.objective.settings == {}

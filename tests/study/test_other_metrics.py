@@ -62,16 +62,16 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> O
     found: Outcomes = {}
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        for replicate in plan.table_specs[-1].replicates:
-            if spec := replicate.pretraining:
+        for cell_seed in plan.table_specs[-1].cell_seeds:
+            if spec := cell_seed.pretraining:
                 outcome = found[spec.optimizer.base_lr]
                 if isinstance(outcome, str):
                     write(spec, outcome)
                     continue
                 write(spec, "done")
-                chosen = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a"}
-                results = {replicate.test_metric: 2 * outcome}
-                write(replicate.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})
+                chosen = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a"}
+                results = {cell_seed.test_metric: 2 * outcome}
+                write(cell_seed.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -93,7 +93,7 @@ def test_the_seal_records_the_best_candidate(metric: Metric, best: str, use_metr
 
 def test_an_evaluation_that_lacks_its_validation_score_names_the_remedy(tmp_path: Path) -> None:
     declare(["sweep", RECIPE, "--evaluate", EVALUATION, "--name", "a"])
-    config = expand_table("a", "laptop").replicates[0].evaluation_config
+    config = expand_table("a", "laptop").cell_seeds[0].evaluation_config
     assert config is not None
     with raises_naming(ConfigError, "KnnSpec", "has_validation"):
         selection.score_only_candidate(config, dict, Seal(tmp_path), Ranks.split(1))
@@ -101,8 +101,8 @@ def test_an_evaluation_that_lacks_its_validation_score_names_the_remedy(tmp_path
 
 def test_no_evaluation_chooses_a_model_on_images_that_it_trained_on(tmp_path: Path) -> None:
     declare(["sweep", RECIPE, "--evaluate", "linear_raft", "--name", "a"])
-    replicate = expand_table("a", "laptop").replicates[0]
-    config, data = replicate.evaluation_config, replicate.evaluation.data
+    cell_seed = expand_table("a", "laptop").cell_seeds[0]
+    config, data = cell_seed.evaluation_config, cell_seed.evaluation.data
     assert config is not None
     with raises_naming(ConfigError, "train+valid", "evaluate.data.train"):
         selection.choose_by_main_score(

@@ -65,9 +65,9 @@ def test_selected_cells_do_not_limit_the_report(
 ) -> None:
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
-        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
-        write(replicate.encoder, "done")
-        write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
+        (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
+        write(cell_seed.encoder, "done")
+        write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
     sweeping(lambda: pytest.fail("a run was started"))
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -87,9 +87,9 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
-    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
-    write(replicate.encoder, "done", code=code_digest(replicate.encoder))
-    evaluation = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
+    (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
+    write(cell_seed.encoder, "done", code=code_digest(cell_seed.encoder))
+    evaluation = write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for command in ("plan", "status", "run"):
         assert main([command, *asked]) == 0
@@ -104,7 +104,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
         record = runs.read(key)
         if record:
             states[key] = record.state
-    assert states == {replicate.encoder_key: "done", evaluation.key: "retired"}
+    assert states == {cell_seed.encoder_key: "done", evaluation.key: "retired"}
 
 
 @pytest.mark.slow
@@ -113,15 +113,15 @@ def test_a_failed_run_that_another_job_has_finished_is_evaluated(
     write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other job may have ended already, because it has left the remaining runs to this job."""
-    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
 
     def execute_plan(plan: Plan, *_: object, **__: object) -> SimpleNamespace:
         if len(plan.missing) == 2:
-            write(replicate.encoder, "done")  # by the other job
-            statuses = {replicate.encoder_key: "failed", replicate.evaluation_key: "skipped"}
+            write(cell_seed.encoder, "done")  # by the other job
+            statuses = {cell_seed.encoder_key: "failed", cell_seed.evaluation_key: "skipped"}
         else:
-            write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0})
-            statuses = {replicate.evaluation_key: "done"}
+            write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+            statuses = {cell_seed.evaluation_key: "done"}
         return SimpleNamespace(statuses=statuses, errors={})
 
     monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=execute_plan))
@@ -138,7 +138,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
-    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0] for cell in ("byol", "simclr"))
+    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds[0] for cell in ("byol", "simclr"))
     write(simclr.encoder, "done")
     write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
     read = Path.read_bytes
@@ -189,11 +189,11 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     printed: int,
 ) -> None:
     def finish_seed(seed: int) -> None:
-        for replicate in expand_table("5b", "laptop", seeds=3).replicates:
-            if replicate.seed == seed:
-                if replicate.pretraining:
-                    write(replicate.encoder, "done", results={"pretrain.spread": 0.9})
-                write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+        for cell_seed in expand_table("5b", "laptop", seeds=3).cell_seeds:
+            if cell_seed.seed == seed:
+                if cell_seed.pretraining:
+                    write(cell_seed.encoder, "done", results={"pretrain.spread": 0.9})
+                write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
 
     def execute_plan(*_: object, on_result: Callable[[], None], **__: object) -> SimpleNamespace:
         for seed in range(finished_before, 3):
@@ -219,10 +219,10 @@ def test_warnings_appear_once_and_only_for_the_selected_cells(
     options: list[str],
 ) -> None:
     for cell in ("byol", "pred_ema_beta1"):
-        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
-        write(replicate.encoder, "done", code="0" * 16)
-        results = {replicate.test_metric: 90.0}
-        write(replicate.evaluation, "done", code="0" * 16, results=results, flags={"grid_edge": True})
+        (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
+        write(cell_seed.encoder, "done", code="0" * 16)
+        results = {cell_seed.test_metric: 90.0}
+        write(cell_seed.evaluation, "done", code="0" * 16, results=results, flags={"grid_edge": True})
     sweeping(lambda: None)
     main(["run", "5b", "--seeds", "2", *options])
     printed = "".join(capsys.readouterr())

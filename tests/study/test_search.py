@@ -39,14 +39,14 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
         latest = plan.table_specs[-1]
-        replicates = [replicate for replicate in latest.replicates if replicate.cell != UNTRAINED_CELL]
-        found.append((latest.name, len(replicates)))
-        for replicate in replicates:
-            assert replicate.pretraining is not None
-            score = 50 + replicate.pretraining.optimizer.base_lr
+        cell_seeds = [cell_seed for cell_seed in latest.cell_seeds if cell_seed.cell != UNTRAINED_CELL]
+        found.append((latest.name, len(cell_seeds)))
+        for cell_seed in cell_seeds:
+            assert cell_seed.pretraining is not None
+            score = 50 + cell_seed.pretraining.optimizer.base_lr
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a"], "chosen": "a", "scores": [score]}
-            write(replicate.encoder, "done")
-            write(replicate.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
+            write(cell_seed.encoder, "done")
+            write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -70,18 +70,18 @@ def scorers(
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
         latest = plan.table_specs[-1]
         missing = {run.key for run in plan.missing}
-        for replicate in latest.replicates:
-            if (spec := replicate.pretraining) and replicate.encoder_key in missing:
-                score = found[latest.declared[replicate.cell].row](spec.optimizer.base_lr)
+        for cell_seed in latest.cell_seeds:
+            if (spec := cell_seed.pretraining) and cell_seed.encoder_key in missing:
+                score = found[latest.declared[cell_seed.cell].row](spec.optimizer.base_lr)
                 write(spec, "diverged" if score is None else "done")
                 if score is not None:
                     chosen = {
-                        "metric": replicate.validation_metric,
+                        "metric": cell_seed.validation_metric,
                         "candidates": ["a"],
                         "chosen": "a",
                         "scores": [score],
                     }
-                    write(replicate.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen)
+                    write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen)
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -92,7 +92,7 @@ def scorers(
 def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
     """Return the learning rate and the seed of each training run of one method."""
     table = expand_named(name)
-    specs = (one.pretraining for one in table.replicates if table.declared[one.cell].row == row)
+    specs = (one.pretraining for one in table.cell_seeds if table.declared[one.cell].row == row)
     return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
 
 
@@ -223,7 +223,7 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
     assert main(["search", "byol_r50_300ep", *options, "--trials", "3", "--seeds", "1", "--name", "mine"]) == 0
     assert executed == [("mine", 3), ("mine.best", 1)]
-    specs = [m.pretraining for name, _ in executed for m in expand_named(name).replicates if m.pretraining]
+    specs = [m.pretraining for name, _ in executed for m in expand_named(name).cell_seeds if m.pretraining]
     temperatures = {spec.objective.settings["temperature"] for spec in specs}
     assert len(temperatures) == 3
     assert min(temperatures) >= 0.3
@@ -235,7 +235,7 @@ def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[
     (name,) = saved_names()
     assert main(["search", name, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
     assert executed == [(name, 3), (f"{name}.best", 1), (name, 2), (f"{name}.best", 1)]
-    winner, _untrained = expand_named(f"{name}.best").replicates
+    winner, _untrained = expand_named(f"{name}.best").cell_seeds
     assert winner.pretraining.optimizer.base_lr >= 1
 
 

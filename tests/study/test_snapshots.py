@@ -46,7 +46,7 @@ def trained_home(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
 def key(trained_home: Path, elsewhere: Path) -> str:
     """Work in a copy of that directory, and return the key of its run."""
     shutil.copytree(trained_home, elsewhere, dirs_exist_ok=True)
-    return expand_table("mine", "laptop").replicates[0].encoder_key
+    return expand_table("mine", "laptop").cell_seeds[0].encoder_key
 
 
 def refuse(capsys: Capture, *words: str) -> str:

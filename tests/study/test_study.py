@@ -76,7 +76,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data: Path) -> None:
 
 
 def pretrainings(study: Study) -> dict[str, PretrainSpec]:
-    return {one.cell: one.pretraining for one in study.resolved.requested[0].replicates if one.pretraining}
+    return {one.cell: one.pretraining for one in study.resolved.requested[0].cell_seeds if one.pretraining}
 
 
 @pytest.mark.slow

@@ -52,7 +52,7 @@ def test_profiles_scale_cell_values_but_not_overrides(tmp_path: Path) -> None:
 
 
 def test_a_sweep_shares_runs_with_tables() -> None:
-    used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
+    used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds)
     assert used is not None
     declare(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5"])
     keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", complete_name("byol_r50_300ep-tau"))]
@@ -128,7 +128,7 @@ def plan_pretrainings(*targets: str, **options: Any) -> list[PretrainSpec]:
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet100", "imagenet"], "laptop"))
 def test_the_ends_of_a_sweep_over_tau_are_the_runs_of_table_5a(profile: str) -> None:
     swept = plan_pretrainings(method="byol", grid={"objective.tau_base": [0, 0.9, 1]}, profile=profile)
-    papers = {one.cell: one.encoder for one in expand_table("5a", profile, seeds=1).replicates}
+    papers = {one.cell: one.encoder for one in expand_table("5a", profile, seeds=1).cell_seeds}
     assert [swept[0], swept[-1]] == [papers["stop_gradient"], papers["constant"]]
 
 
@@ -173,7 +173,7 @@ def test_cells_that_differ_only_in_a_setting_without_effect_are_one(
     methods: list[str], grid: dict[str, list[Any]], cells: int
 ) -> None:
     (table_spec,) = Study(method=methods, grid=grid).resolved.table_specs
-    keys = [one.encoder_key for one in table_spec.replicates if one.pretraining]
+    keys = [one.encoder_key for one in table_spec.cell_seeds if one.pretraining]
     assert len(keys) == len(set(keys)) == cells
 
 
@@ -202,12 +202,12 @@ def test_a_changed_table_keeps_the_seeds_of_the_profile(options: dict[str, Any],
 def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Callable[..., Record]) -> None:
     declare(["sweep", "15a", "--grid", "schedule.epochs=2,4", "--name", "mine"])
     (table_spec,) = Study("mine").resolved.table_specs
-    for place, replicate in enumerate(table_spec.replicates):
-        if replicate.pretraining:
-            write(replicate.encoder, "done")
-            selection = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [place]}
-            write(replicate.evaluation, "done", results={replicate.test_metric: 50.0}, selection=selection)
-            best = replicate.cell
+    for place, cell_seed in enumerate(table_spec.cell_seeds):
+        if cell_seed.pretraining:
+            write(cell_seed.encoder, "done")
+            selection = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [place]}
+            write(cell_seed.evaluation, "done", results={cell_seed.test_metric: 50.0}, selection=selection)
+            best = cell_seed.cell
     assert resolve_cell("mine:best", "laptop").cells == (best,)
 
 
@@ -220,7 +220,7 @@ def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Call
 )
 def test_a_setting_may_need_the_values_of_the_grid(recipe: str, fixed: dict[str, Any], grid: dict[str, Any]) -> None:
     (table_spec,) = Study(recipe, set=fixed, grid=grid).resolved.table_specs
-    assert [one.pretraining is None for one in table_spec.replicates] == [False, False, True]
+    assert [one.pretraining is None for one in table_spec.cell_seeds] == [False, False, True]
 
 
 def test_predictor_output_width_follows_a_projector_override() -> None:

@@ -43,7 +43,7 @@ def test_a_figure_runs_only_its_own_cells() -> None:
     (table_spec,) = Study(["figureraft4"]).resolved.requested
     assert table_spec.table == "raft1"
     assert set(table_spec.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
-    assert {replicate.cell for replicate in table_spec.replicates} == set(table_spec.cells)
+    assert {cell_seed.cell for cell_seed in table_spec.cell_seeds} == set(table_spec.cells)
 
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:
@@ -79,4 +79,4 @@ def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[st
     found = Study(["2a", "8"], seeds=1, cell=patterns).resolved.requested
     assert {one.table: list(one.cells) for one in found} == left
     for one in found:
-        assert {replicate.cell for replicate in one.replicates} == set(one.cells)
+        assert {cell_seed.cell for cell_seed in one.cell_seeds} == set(one.cells)

@@ -41,15 +41,15 @@ class GeneratedResults(MemoryStore):
         self._curves: dict[str, list[MetricPoint]] = {}
         for table_spec in table_specs:
             metrics = {metric for numbers in _layout(table_spec.table).paper.values() for metric in numbers}
-            for replicate in table_spec.replicates:
-                run_state = state(replicate.cell, replicate.seed)
-                results = {metric: number(replicate.cell, metric, replicate.seed) for metric in metrics}
-                for key in (replicate.encoder_key, replicate.evaluation_key):
+            for cell_seed in table_spec.cell_seeds:
+                run_state = state(cell_seed.cell, cell_seed.seed)
+                results = {metric: number(cell_seed.cell, metric, cell_seed.seed) for metric in metrics}
+                for key in (cell_seed.encoder_key, cell_seed.evaluation_key):
                     if run_state != "pending":
                         self.records[key] = make_record(key, run_state, results)
-                if isinstance(replicate.encoder, PretrainSpec):
-                    self._curves[replicate.encoder_key] = list(
-                        _points(replicate.encoder, replicate.cell, replicate.seed, run_state)
+                if isinstance(cell_seed.encoder, PretrainSpec):
+                    self._curves[cell_seed.encoder_key] = list(
+                        _points(cell_seed.encoder, cell_seed.cell, cell_seed.seed, run_state)
                     )
 
     def curve(self, key: str) -> list[MetricPoint]:

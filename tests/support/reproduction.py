@@ -23,19 +23,19 @@ class Reproduction(GeneratedResultsWithRecords):
         draw = Random(0)
         measured: dict[str, dict[str, float]] = {}  # by key, because tables share runs
         for table_spec in resolved.table_specs:
-            for replicate in table_spec.replicates:
-                published = resolved.layouts[table_spec.table].paper.get(replicate.cell, {})
-                replaced = (means or {}).get(f"{table_spec.table}:{replicate.cell}")
+            for cell_seed in table_spec.cell_seeds:
+                published = resolved.layouts[table_spec.table].paper.get(cell_seed.cell, {})
+                replaced = (means or {}).get(f"{table_spec.table}:{cell_seed.cell}")
                 for metric, number in published.items():
                     is_percent = get_metric(metric).unit == "percent"
                     noise = SEED_NOISE if is_percent else SEED_NOISE * abs(number.mean) / 100
-                    key = replicate.encoder_key if metric.startswith("pretrain.") else replicate.evaluation_key
+                    key = cell_seed.encoder_key if metric.startswith("pretrain.") else cell_seed.evaluation_key
                     results = measured.setdefault(key, {})
                     if replaced is not None:
                         results[metric] = draw.gauss(replaced, noise)
                     results.setdefault(metric, draw.gauss(number.mean, noise))
-                    if metric.endswith("top1") and replicate.pretraining:
-                        self._store(replicate.encoder_key, {}, collapsed=results[metric] < COLLAPSED_BELOW)
+                    if metric.endswith("top1") and cell_seed.pretraining:
+                        self._store(cell_seed.encoder_key, {}, collapsed=results[metric] < COLLAPSED_BELOW)
         for key, results in measured.items():
             self._store(key, results, collapsed=self.records[key].flags.get("collapsed", False))
 
@@ -43,9 +43,9 @@ class Reproduction(GeneratedResultsWithRecords):
         """Give a score to the cells of which the papers only draw a point, or say nothing."""
         for table_spec in resolved.table_specs:
             metrics = resolved.layouts[table_spec.table].metrics
-            for replicate in table_spec.replicates:
-                scores = {metric: generated_score(replicate.cell, metric, replicate.seed) for metric in metrics}
-                self._store(replicate.evaluation_key, scores, collapsed=False)
+            for cell_seed in table_spec.cell_seeds:
+                scores = {metric: generated_score(cell_seed.cell, metric, cell_seed.seed) for metric in metrics}
+                self._store(cell_seed.evaluation_key, scores, collapsed=False)
 
     def _store(self, key: str, results: Mapping[str, float], collapsed: bool) -> None:
         results = {**self.records[key].results, **results}

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.resolve import list_metric_names
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.config.experiment.definition import table_ids
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
 from harness.reporting.page import Page
@@ -62,8 +62,8 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
             continue
         layout = read_table_layout(name)
         table_spec = expand_table(name, profile)
-        for replicate in table_spec.replicates:
-            _add_cell_records(results, replicate, layout, table_spec.cells.index(replicate.cell))
+        for cell_seed in table_spec.cell_seeds:
+            _add_cell_records(results, cell_seed, layout, table_spec.cells.index(cell_seed.cell))
         built.append(build_table(layout, table_spec, results))
         table_specs.append(table_spec)
     running = [key for key, record in results.records.items() if record.state == "running"]
@@ -81,24 +81,24 @@ def find_table(report: Page, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 
-def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout: TableLayout, place: int) -> None:
+def _add_cell_records(results: InMemoryResults, cell_seed: CellSeed, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
     Only fully pretrained and untrained encoders have an evaluation. If several cells share a pretraining run, its
     record is stored once.
     """
-    rule = random.Random(f"{replicate.table}:{replicate.cell}:{replicate.seed}")
-    paper = layout.paper.get(replicate.cell, {})
+    rule = random.Random(f"{cell_seed.table}:{cell_seed.cell}:{cell_seed.seed}")
+    paper = layout.paper.get(cell_seed.cell, {})
     mean = next((paper[metric].mean for metric in SCORE_METRICS if metric in paper), 60.0)
     fate = "done" if place == 0 else rule.choice(RANDOM_STATES)
-    if replicate.seed == 0 and 0 < place <= len(FIXED_STATES):
+    if cell_seed.seed == 0 and 0 < place <= len(FIXED_STATES):
         fate = FIXED_STATES[place - 1]
-    untrained = isinstance(replicate.encoder, UntrainedEncoderSpec)
-    if replicate.encoder_key in results.records:
-        fate = results.records[replicate.encoder_key].state
+    untrained = isinstance(cell_seed.encoder, UntrainedEncoderSpec)
+    if cell_seed.encoder_key in results.records:
+        fate = results.records[cell_seed.encoder_key].state
     elif fate is not None and not untrained:
         own = {"pretrain.align": 0.2, "pretrain.representation_uniform": -3.1} if fate == "done" else {}
-        results.add(_record(replicate.encoder_key, replicate.encoder, fate, own, {"collapsed": mean < 1.0}))
+        results.add(_record(cell_seed.encoder_key, cell_seed.encoder, fate, own, {"collapsed": mean < 1.0}))
     if fate == "done" or untrained:
         top1 = max(0.1, rule.gauss(mean, 0.15))
         scores = {
@@ -107,7 +107,7 @@ def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout
             "linear_raft.top1": top1,
             **dict.fromkeys(TRANSFER_METRICS, top1),
         }
-        results.add(_record(replicate.evaluation_key, replicate.evaluation, "done", scores, {}))
+        results.add(_record(cell_seed.evaluation_key, cell_seed.evaluation, "done", scores, {}))
 
 
 def _record(key: str, spec: Any, state: RunState, results: dict[str, float], flags: dict[str, bool]) -> Record:

@@ -50,15 +50,15 @@ def expand_named(name: str) -> TableSpec:
 def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
     """Record results for all runs of the given cells; the test result of a cell is its validation score plus 1."""
     table_spec = expand_named(sweep)
-    for replicate in table_spec.replicates:
-        if replicate.cell in validation:
-            score = validation[replicate.cell] + replicate.seed
-            chosen = {"metric": replicate.validation_metric, "candidates": ["a", "b"], "chosen": "b"}
-            if replicate.pretraining:
-                write(replicate.encoder, "done")
+    for cell_seed in table_spec.cell_seeds:
+        if cell_seed.cell in validation:
+            score = validation[cell_seed.cell] + cell_seed.seed
+            chosen = {"metric": cell_seed.validation_metric, "candidates": ["a", "b"], "chosen": "b"}
+            if cell_seed.pretraining:
+                write(cell_seed.encoder, "done")
             write(
-                replicate.evaluation,
+                cell_seed.evaluation,
                 "done",
-                results={replicate.test_metric: score + 1},
+                results={cell_seed.test_metric: score + 1},
                 selection={**chosen, "scores": [0.0, score]},
             )

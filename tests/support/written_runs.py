@@ -37,11 +37,11 @@ def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seed
     (table_spec,) = study.resolved.table_specs
     save_experiment(table_spec.experiment, table_spec)
     add_to_index(study.site.home, table_spec)
-    trained = table_spec.with_cells([replicate.cell for replicate in table_spec.replicates if replicate.pretraining])
+    trained = table_spec.with_cells([cell_seed.cell for cell_seed in table_spec.cell_seeds if cell_seed.pretraining])
     if not finished:
         return trained
-    for replicate in trained.replicates:
-        score = 100 * replicate.settings["optimizer.base_lr"] + replicate.seed
-        write_run(study.site.runs, replicate.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False})
-        write_run(study.site.runs, replicate.evaluation, results={VALID_TOP1: score, TOP1: score - 1})
+    for cell_seed in trained.cell_seeds:
+        score = 100 * cell_seed.settings["optimizer.base_lr"] + cell_seed.seed
+        write_run(study.site.runs, cell_seed.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False})
+        write_run(study.site.runs, cell_seed.evaluation, results={VALID_TOP1: score, TOP1: score - 1})
     return trained

@@ -43,7 +43,7 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     two_cells: TableSpec,
     forbid: Callable[[Path], None],
 ) -> None:
-    theirs, mine = (write(replicate.encoder, "done").key for replicate in two_cells.replicates[:2])
+    theirs, mine = (write(cell_seed.encoder, "done").key for cell_seed in two_cells.cell_seeds[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
     for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
         folder.mkdir(parents=True)
@@ -56,19 +56,19 @@ def test_unreadable_runs_of_other_users_are_left_alone(
 def test_networks_of_candidates_are_deleted_after_the_choice(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
 ) -> None:
-    replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
-    for spec in (replicate.encoder, *replicate.candidates):
+    cell_seed = expand_table("8", "laptop", seeds=1, cell="byol").cell_seeds[0]
+    for spec in (cell_seed.encoder, *cell_seed.candidates):
         write(spec, "done")
-    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in replicate.candidates]
+    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in cell_seed.candidates]
     for path in networks:
         path.write_bytes(b"0" * 1000)
     assert list(find_garbage(runs, tmp_path / "ray")) == []
-    write(replicate.evaluation, "done")
+    write(cell_seed.evaluation, "done")
     made = list(find_garbage(runs, tmp_path / "ray"))
     assert [(one.path, one.bytes) for one in made] == [(path, 1000) for path in sorted(networks)]
     for one in made:
         one.remove()
-    assert all(runs.read(key) is not None for key in replicate.keys)
+    assert all(runs.read(key) is not None for key in cell_seed.keys)
     assert not any(path.exists() for path in networks)
 
 
@@ -196,15 +196,15 @@ def test_files_that_are_in_use_are_kept(
 def test_retiring_an_encoder_retires_its_evaluations(
     runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
 ) -> None:
-    for replicate in two_cells.replicates[:2]:
-        write(replicate.encoder, "done")
-        write(replicate.evaluation, "done")
-    mine, other = two_cells.replicates[:2]
+    for cell_seed in two_cells.cell_seeds[:2]:
+        write(cell_seed.encoder, "done")
+        write(cell_seed.evaluation, "done")
+    mine, other = two_cells.cell_seeds[:2]
     retired = retire_runs(runs, [mine.encoder_key], "wrong data")
     assert {record.key for record in retired} == {mine.encoder_key, mine.evaluation_key}
-    for replicate, expected in ((mine, "missing"), (other, "done")):
-        assert read_status(runs, replicate.encoder_key, replicate.encoder) == expected
-        assert read_status(runs, replicate.evaluation_key, replicate.evaluation) == expected
+    for cell_seed, expected in ((mine, "missing"), (other, "done")):
+        assert read_status(runs, cell_seed.encoder_key, cell_seed.encoder) == expected
+        assert read_status(runs, cell_seed.evaluation_key, cell_seed.evaluation) == expected
     record = runs.read(mine.encoder_key)
     assert record is not None
     assert record.error == "wrong data"
@@ -214,10 +214,10 @@ def test_retiring_an_encoder_retires_its_evaluations(
 def test_an_evaluation_that_was_retired_alone_does_not_return_with_its_encoder(
     order: int, runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
 ) -> None:
-    replicate = two_cells.replicates[0]
-    encoder = write(replicate.encoder, "done").key
-    alone = write(replicate.evaluation, "done").key
-    following = write(replace(replicate.evaluation, seed=1), "done").key
+    cell_seed = two_cells.cell_seeds[0]
+    encoder = write(cell_seed.encoder, "done").key
+    alone = write(cell_seed.evaluation, "done").key
+    following = write(replace(cell_seed.evaluation, seed=1), "done").key
     for key in (alone, encoder)[::order]:
         retire_runs(runs, [key], "wrong")
     assert {record.key for record in restore_runs(runs, [encoder])} == {encoder, following}
@@ -234,13 +234,13 @@ def test_retiring_in_a_read_only_results_directory_gets_one_sentence(
 
 
 def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
-    replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
-    for spec in replicate.specs.values():
+    cell_seed = expand_table("8", "laptop", seeds=1, cell="byol").cell_seeds[0]
+    for spec in cell_seed.specs.values():
         write(spec, "done")
-    first, second = (run_key(candidate) for candidate in replicate.candidates)
-    assert {record.key for record in retire_runs(runs, [first], "wrong")} == {first, replicate.evaluation_key}
-    assert read_status(runs, second, replicate.candidates[1]) == "done"
-    assert {record.key for record in retire_runs(runs, [replicate.encoder_key], "wrong")} == set(replicate.keys)
+    first, second = (run_key(candidate) for candidate in cell_seed.candidates)
+    assert {record.key for record in retire_runs(runs, [first], "wrong")} == {first, cell_seed.evaluation_key}
+    assert read_status(runs, second, cell_seed.candidates[1]) == "done"
+    assert {record.key for record in retire_runs(runs, [cell_seed.encoder_key], "wrong")} == set(cell_seed.keys)
 
 
 @pytest.mark.slow

@@ -24,7 +24,7 @@ from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.tracking.results import Results
 from tests.support.messages import mentions
 
-(BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+(BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
 TOP1 = "linear_imagenet.top1"
 TABLE = ("table5b", "--seeds", "1")
 Finish = Callable[..., Record]

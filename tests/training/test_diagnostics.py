@@ -194,7 +194,7 @@ def test_each_moment_counts_the_updates_before_it() -> None:
 
 
 def _two_updates(table: str, cell: str, digits: Dataset) -> Pretraining:
-    spec = expand_table(table, "laptop", 1, cell).replicates[0].pretraining
+    spec = expand_table(table, "laptop", 1, cell).cell_seeds[0].pretraining
     assert spec is not None
     schedule = replace(spec.schedule, epochs=1, batch_size=512, bn_batch_size=512)
     task = Pretraining(replace(spec, schedule=schedule), digits, Ranks.join(512, 512, CPU, 1))
@@ -215,7 +215,7 @@ def test_runs_with_and_without_labels_count(table: str, cell: str, digits: Datas
 def test_the_random_baseline_is_measured_without_training(digits: Dataset) -> None:
     """Check that Rand-Baseline's two losses come from the very weights of the untrained encoder in the row above."""
     task = _two_updates("raft1", "rand_baseline_lp", digits)
-    untrained = expand_table("raft1", "laptop", 1, "rand_baseline").replicates[0].encoder
+    untrained = expand_table("raft1", "laptop", 1, "rand_baseline").cell_seeds[0].encoder
     torch.manual_seed(untrained.initial_seed)
     pairs = zip(task.state.method.encoder.parameters(), ResNet(*untrained.architecture).parameters(), strict=True)
     assert all(torch.equal(*pair) for pair in pairs)

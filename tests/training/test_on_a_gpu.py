@@ -163,7 +163,7 @@ def test_whole_updates_do_not_wait(name: str, digits: Dataset) -> None:
 def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
     """Return a task that trains on scikit-learn's digits, which are kept in the memory of the device."""
     if name == "linear":
-        spec = expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation
+        spec = expand_table("5b", "laptop", 1, "byol").cell_seeds[0].evaluation
         assert isinstance(spec, LinearSpec)
         return LinearProbe(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch_size, device))
     return Pretraining(

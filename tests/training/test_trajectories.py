@@ -40,10 +40,10 @@ def cells() -> dict[tuple[str, str], PretrainSpec]:
     found: dict[str, tuple[str, str]] = {}
     specs: dict[tuple[str, str], PretrainSpec] = {}
     for table in TABLES:
-        for replicate in expand_table(table, "laptop", seeds=1).replicates:
-            if isinstance(replicate.encoder, PretrainSpec) and replicate.encoder_key not in found:
-                found[replicate.encoder_key] = (table, replicate.cell)
-                specs[table, replicate.cell] = _halved(replicate.encoder)
+        for cell_seed in expand_table(table, "laptop", seeds=1).cell_seeds:
+            if isinstance(cell_seed.encoder, PretrainSpec) and cell_seed.encoder_key not in found:
+                found[cell_seed.encoder_key] = (table, cell_seed.cell)
+                specs[table, cell_seed.cell] = _halved(cell_seed.encoder)
     return specs
 
 

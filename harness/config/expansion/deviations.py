@@ -21,7 +21,7 @@ Differences = tuple[ReplacedSetting, ...]
 
 
 class Comparison(NamedTuple):
-    """The attributes of `CellReplicate` that compare a cell with the paper."""
+    """The attributes of `CellSeed` that compare a cell with the paper."""
 
     replaced: Differences
     converted: Differences

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from harness.config.expansion.deviations import compare_with_paper
 from harness.config.expansion.no_effect import check_effects, refuse_ineffective_grids
 from harness.config.expansion.resolve import Resolver
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.cells import (
     UNTRAINED_CELL,
     DeclaredCell,
@@ -68,9 +68,9 @@ def expand_experiment(
         seeds_declared = cells[0].seeds or len(experiment.seeds)
 
     seeds = tuple(dict.fromkeys((*experiment.select_seeds(experiment.seed_count), *sorted(also))))
-    replicates: list[CellReplicate] = []
+    cell_seeds: list[CellSeed] = []
     for one in cells:
-        replicates += _expand_cell(one, seeds, experiment, resolver)
+        cell_seeds += _expand_cell(one, seeds, experiment, resolver)
     note = profile_file.notes.get(experiment.table, "") if experiment.is_packaged else ""
     if experiment.values == "recipe":
         note = "The profile does not affect these runs."
@@ -79,7 +79,7 @@ def expand_experiment(
         profile=profile,
         seeds=seeds,
         cells=tuple(one.name for one in cells),
-        replicates=tuple(replicates),
+        cell_seeds=tuple(cell_seeds),
         seeds_declared=seeds_declared,
         rows=tuple(row.name for row in rows),
         declared={one.name: one for one in cells},
@@ -108,8 +108,8 @@ def _join_result_keys(experiment: Experiment, resolver: Resolver, cell: Declared
     """Return the keys of all evaluations of a cell; a grid may affect only one of them."""
     keys = []
     for evaluated in (cell, *repeat_evaluations(experiment, [cell])):
-        (replicate,) = _expand_cell(evaluated, [0], experiment, resolver)
-        keys.append(replicate.evaluation_key)
+        (cell_seed,) = _expand_cell(evaluated, [0], experiment, resolver)
+        keys.append(cell_seed.evaluation_key)
     return " ".join(keys)
 
 
@@ -138,8 +138,8 @@ def _declare_untrained(
     # the papers' tables of several networks have no row for this cell, only a note that names its network
     if not (experiment.is_packaged or _share_baseline([*trained, untrained], untrained.evaluation_name, resolver)):
         return None
-    (replicate,) = _expand_cell(untrained, [0], experiment, resolver)
-    return untrained if experiment.values == "recipe" or replicate.evaluation.has_untrained_baseline else None
+    (cell_seed,) = _expand_cell(untrained, [0], experiment, resolver)
+    return untrained if experiment.values == "recipe" or cell_seed.evaluation.has_untrained_baseline else None
 
 
 def _share_baseline(cells: Sequence[DeclaredCell], evaluation: str, resolver: Resolver) -> bool:
@@ -157,7 +157,7 @@ def _share_baseline(cells: Sequence[DeclaredCell], evaluation: str, resolver: Re
 
 def _expand_cell(
     cell: DeclaredCell, seeds: Sequence[int], experiment: Experiment, resolver: Resolver
-) -> Iterator[CellReplicate]:
+) -> Iterator[CellSeed]:
     """Yield the runs of a cell for each seed.
 
     An imported encoder has no seed, so the seeds apply to its evaluations. If these have no seed either, the cell has
@@ -189,7 +189,7 @@ def _expand_cell(
         if evaluation_key in earlier_keys:
             return
         earlier_keys.add(evaluation_key)
-        yield CellReplicate(
+        yield CellSeed(
             table=experiment.id,
             cell=cell.name,
             seed=seed,

@@ -32,13 +32,13 @@ def list_scale_notices(table_spec: TableSpec) -> list[str]:
 
 
 def _describe_unscaled(table_spec: TableSpec) -> Iterator[str]:
-    for replicate in table_spec.replicates:
-        spec = replicate.pretraining
-        if spec is None or replicate.cell not in table_spec.unscaled_cells:
+    for cell_seed in table_spec.cell_seeds:
+        spec = cell_seed.pretraining
+        if spec is None or cell_seed.cell not in table_spec.unscaled_cells:
             continue
-        cell = table_spec.declared[replicate.cell]
+        cell = table_spec.declared[cell_seed.cell]
         file = Path(cell.recipe).name
-        length = describe_training([spec], [replicate])
+        length = describe_training([spec], [cell_seed])
         yield (
             f"The {table_spec.profile} profile does not scale down {file}, which does not extend a built-in recipe: "
             f"it trains {spec.model.encoder} at {spec.data.image_size} px for {length}. "
@@ -74,8 +74,8 @@ def _describe_changed_views(table_spec: TableSpec) -> Iterator[str]:
 def _describe_merged_cells(table_spec: TableSpec) -> Iterator[str]:
     """Warn if an override replaces the only values in which some cells differ."""
     cells_by_run = defaultdict[str, list[DeclaredCell]](list)
-    for replicate in table_spec.replicates:
-        cells_by_run[replicate.evaluation_key].append(table_spec.declared[replicate.cell])
+    for cell_seed in table_spec.cell_seeds:
+        cells_by_run[cell_seed.evaluation_key].append(table_spec.declared[cell_seed.cell])
     for first, *others in cells_by_run.values():
         for setting in first.overrides:
             declared = [cell.changes.get(setting) for cell in (first, *others)]
@@ -86,9 +86,9 @@ def _describe_merged_cells(table_spec: TableSpec) -> Iterator[str]:
 
 def _describe_dropped_crops(table_spec: TableSpec) -> Iterator[str]:
     """Warn if a multi-crop method gets augmentations that have only two views."""
-    for replicate in table_spec.replicates:
-        cell = table_spec.declared[replicate.cell]
-        spec = replicate.pretraining
+    for cell_seed in table_spec.cell_seeds:
+        cell = table_spec.declared[cell_seed.cell]
+        spec = cell_seed.pretraining
         if not (spec and cell.method and VIEWS in cell.overrides):
             continue
         preset = cell.method.recipe.get(VIEWS)
@@ -105,9 +105,9 @@ def describe_unequal_lengths(table_spec: TableSpec) -> list[str]:
     if experiment.table and not any(is_file_name(cell.recipe or cell.method) for cell in experiment.cells):
         return []  # the paper sets the training length of its rows, and custom rows use BYOL's
     lengths: dict[str, str] = {}
-    for replicate in table_spec.replicates:
-        cell = table_spec.declared[replicate.cell]
-        spec = replicate.pretraining
+    for cell_seed in table_spec.cell_seeds:
+        cell = table_spec.declared[cell_seed.cell]
+        spec = cell_seed.pretraining
         if spec is None or any(setting in cell.changes for setting in _LENGTH_SETTINGS):
             continue
         parts = []

@@ -53,7 +53,7 @@ class ReplacedSetting:
 
 
 @dataclass(frozen=True)
-class CellReplicate:
+class CellSeed:
     """The runs for one seed of a cell: the training of an encoder, and its evaluation.
 
     A run can belong to several cells.
@@ -166,7 +166,7 @@ class TableSpec:
     profile: str
     seeds: tuple[int, ...]
     cells: tuple[str, ...]
-    replicates: tuple[CellReplicate, ...]
+    cell_seeds: tuple[CellSeed, ...]
     seeds_declared: int
     rows: tuple[str, ...]
     declared: Mapping[str, DeclaredCell]
@@ -193,14 +193,14 @@ class TableSpec:
     @property
     def has_chosen_data(self) -> bool:
         """Return whether the user has chosen the images for the evaluation, so that they do not stand for ImageNet."""
-        is_custom = any(dataset_facts(one.evaluation.data.dataset).is_custom for one in self.replicates)
+        is_custom = any(dataset_facts(one.evaluation.data.dataset).is_custom for one in self.cell_seeds)
         return is_custom or bool(self.experiment.data or self.experiment.evaluate_on)
 
     @cached_property
     def cell_settings(self) -> dict[str, dict[str, Any]]:
         """Return the settings that the runs of each cell use."""
-        last_replicates = {one.cell: one for one in self.replicates}
-        return {cell: replicate.settings for cell, replicate in last_replicates.items()}
+        last_cell_seeds = {one.cell: one for one in self.cell_seeds}
+        return {cell: cell_seed.settings for cell, cell_seed in last_cell_seeds.items()}
 
     @cached_property
     def row_values(self) -> dict[str, dict[str, SettingLabel]]:
@@ -211,7 +211,7 @@ class TableSpec:
     @cached_property
     def evaluations(self) -> dict[str, EvaluationConfig | None]:
         """Return a representative config of each evaluation, by file name."""
-        return {self.declared[one.cell].evaluation_name: one.evaluation_config for one in self.replicates}
+        return {self.declared[one.cell].evaluation_name: one.evaluation_config for one in self.cell_seeds}
 
     @cached_property
     def row_names(self) -> dict[str, str]:
@@ -295,8 +295,8 @@ class TableSpec:
         """
         pretrainings: dict[str, RunSpec] = {}
         evaluations: dict[str, RunSpec] = {}
-        for replicate in self.replicates:
-            for key, spec in replicate.specs.items():
+        for cell_seed in self.cell_seeds:
+            for key, spec in cell_seed.specs.items():
                 if not isinstance(spec, RunSpec):
                     continue
                 if spec.is_pretraining:
@@ -307,25 +307,25 @@ class TableSpec:
 
     def with_cells(self, cells: Collection[str]) -> TableSpec:
         """Return the table restricted to the given cells."""
-        replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
-        return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
+        cell_seeds = tuple(cell_seed for cell_seed in self.cell_seeds if cell_seed.cell in cells)
+        return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), cell_seeds=cell_seeds)
 
     def with_first_seeds(self, count: int) -> TableSpec:
         """Return the table restricted to its first `count` seeds."""
-        replicates = tuple(replicate for replicate in self.replicates if replicate.position < count)
-        return replace(self, seeds=self.seeds[:count], replicates=replicates)
+        cell_seeds = tuple(cell_seed for cell_seed in self.cell_seeds if cell_seed.position < count)
+        return replace(self, seeds=self.seeds[:count], cell_seeds=cell_seeds)
 
     def encoders(self) -> dict[str, EncoderSpec]:
-        return {replicate.encoder_key: replicate.encoder for replicate in self.replicates}
+        return {cell_seed.encoder_key: cell_seed.encoder for cell_seed in self.cell_seeds}
 
 
-def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence[CellReplicate]) -> str:
+def describe_training(pretrainings: Sequence[PretrainSpec], cell_seeds: Sequence[CellSeed]) -> str:
     """Return a summary such as `40 epochs on digits`, followed by the evaluation datasets if they differ."""
     epochs = sorted({encoder.schedule.epochs for encoder in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]} epochs" if len(epochs) > 1 else pluralize(epochs[0], "epoch")
     datasets = dict.fromkeys(encoder.data.dataset for encoder in pretrainings)
     description = f"{span} on {' and '.join(map(title_dataset, datasets))}"
-    evaluated_on = dict.fromkeys(replicate.evaluation.data.dataset for replicate in replicates)
+    evaluated_on = dict.fromkeys(cell_seed.evaluation.data.dataset for cell_seed in cell_seeds)
     if others := [title_dataset(dataset) for dataset in evaluated_on if dataset not in datasets]:
         description += f", evaluated on {_abbreviate_names(others)}"
     return description
@@ -337,8 +337,8 @@ def describe_conversions(table_spec: TableSpec, *, only_own: bool = False) -> li
     With `only_own`, list only the first few values from the user's methods and cells.
     """
     by_setting: dict[str, list[str]] = {}
-    for replicate in table_spec.replicates:
-        for one in replicate.converted:
+    for cell_seed in table_spec.cell_seeds:
+        for one in cell_seed.converted:
             if one.is_own or not only_own:
                 conversion = f"{value_to_label(one.paper)} → {value_to_label(one.here)}"
                 by_setting.setdefault(one.setting, []).append(conversion)
@@ -357,8 +357,8 @@ def describe_conversions(table_spec: TableSpec, *, only_own: bool = False) -> li
 def describe_methods(table_spec: TableSpec) -> list[str]:
     """Return a line for each custom method that has a note, or whose linear probe differs from BYOL's."""
     methods: dict[str, MethodFile] = {}
-    by_file: dict[str, list[CellReplicate]] = {}
-    for one in table_spec.replicates:
+    by_file: dict[str, list[CellSeed]] = {}
+    for one in table_spec.cell_seeds:
         method = table_spec.declared[one.cell].method
         if one.pretraining and method:
             methods.setdefault(method.file, method)
@@ -379,7 +379,7 @@ def describe_methods(table_spec: TableSpec) -> list[str]:
 
 def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool = False) -> list[str]:
     """Return a sentence for each setting of the experiment that some of its pretraining runs cannot apply."""
-    trained = {one.cell: table_spec.declared[one.cell] for one in table_spec.replicates if one.pretraining}
+    trained = {one.cell: table_spec.declared[one.cell] for one in table_spec.cell_seeds if one.pretraining}
     cells = [cell for cell in trained.values() if not cell.repeats]
     cell_names = table_spec.run_names if in_users_words else table_spec.row_names
     sentences = []
@@ -405,11 +405,11 @@ def label_row(table_spec: TableSpec, cell: str) -> str:
     return title_row(table_spec.experiment, table_spec.declared[cell])
 
 
-def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
+def _describe_probe(cell_seeds: Sequence[CellSeed]) -> str:
     """Describe how a method's linear probe differs from BYOL's. Lists are shown as ranges."""
     parts = []
-    for replicate in replicates:
-        for changed in replicate.custom_probe:
+    for cell_seed in cell_seeds:
+        for changed in cell_seed.custom_probe:
             value = changed.here
             if isinstance(value, list):
                 value = " to ".join(f"{end:g}" for end in sorted({min(value), max(value)}))
@@ -423,7 +423,7 @@ def describe_partial_batches(table_spec: TableSpec) -> list[str]:
         return []
     sizes_by_part: dict[int, set[int]] = {}
     rows_by_part: dict[int, dict[str, None]] = {}
-    trained = {one.cell: one.pretraining for one in table_spec.replicates if one.pretraining}
+    trained = {one.cell: one.pretraining for one in table_spec.cell_seeds if one.pretraining}
     for cell, spec in trained.items():
         is_labelled = table_spec.experiment.table and BN_BATCH_SIZE in table_spec.declared[cell].changes
         if spec.bn_batch_size != spec.global_batch_size and not is_labelled:
@@ -443,22 +443,22 @@ def describe_size_differences(table_spec: TableSpec) -> list[str]:
     Segmentation, detection and depth are skipped: they have no single image size, and never use the pretraining size.
     """
     names_by_difference: dict[str, list[str]] = {}
-    pretrained = {one.cell: one for one in table_spec.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
-    for cell, replicate in pretrained.items():
+    pretrained = {one.cell: one for one in table_spec.cell_seeds if not isinstance(one.encoder, UntrainedEncoderSpec)}
+    for cell, cell_seed in pretrained.items():
         name = cell
         if cell in table_spec.custom_cells:
             name = table_spec.custom_cells[cell].label
         elif table_spec.declared[cell].imported:
             name = table_spec.row_names.get(cell, cell)
-        trained = replicate.pretraining_size
-        evaluated = _evaluated_size(replicate)
+        trained = cell_seed.pretraining_size
+        evaluated = _evaluated_size(cell_seed)
         if trained and evaluated and trained != evaluated:
             # checkpoints often do not record their image size, so the import has to assume one
-            origin = "Imported for" if replicate.encoder.is_imported else "Pretrained at"
+            origin = "Imported for" if cell_seed.encoder.is_imported else "Pretrained at"
             difference = f"{origin} {trained} px, but evaluated at {evaluated} px"
             names_by_difference.setdefault(difference, []).append(name)
-        if replicate.protocol_size not in (None, evaluated):
-            difference = f"Evaluated at {evaluated} px, not at the protocol's {replicate.protocol_size} px"
+        if cell_seed.protocol_size not in (None, evaluated):
+            difference = f"Evaluated at {evaluated} px, not at the protocol's {cell_seed.protocol_size} px"
             names_by_difference.setdefault(difference, []).append(name)
     sentences = []
     for difference, differing in names_by_difference.items():
@@ -470,7 +470,7 @@ def describe_size_differences(table_spec: TableSpec) -> list[str]:
 
 def _describe_untrained_sizes(table_spec: TableSpec) -> Iterator[str]:
     """Yield a sentence for each untrained encoder whose image size differs from the trained encoders'."""
-    cells = {one.cell: one for one in table_spec.replicates if _evaluated_size(one) is not None}
+    cells = {one.cell: one for one in table_spec.cell_seeds if _evaluated_size(one) is not None}
     for cell, untrained in cells.items():
         if not isinstance(untrained.encoder, UntrainedEncoderSpec):
             continue
@@ -485,16 +485,16 @@ def _describe_untrained_sizes(table_spec: TableSpec) -> Iterator[str]:
 
 def describe_untrained_network(table_spec: TableSpec) -> list[str]:
     """Return a sentence that names the network of the untrained encoder, if the table has several networks."""
-    networks = {one.cell: one.encoder.architecture for one in table_spec.replicates}
+    networks = {one.cell: one.encoder.architecture for one in table_spec.cell_seeds}
     if UNTRAINED_CELL not in networks or not table_spec.experiment.is_packaged or len(set(networks.values())) == 1:
         return []
     encoder, width, _ = networks[UNTRAINED_CELL]
     return [f"The untrained encoder is {encoder} with width {width}."]
 
 
-def _evaluated_size(replicate: CellReplicate) -> Any:
+def _evaluated_size(cell_seed: CellSeed) -> Any:
     """Return the evaluation's image size in pixels, or None if it has no single size."""
-    return getattr(replicate.evaluation.data, "image_size", None)
+    return getattr(cell_seed.evaluation.data, "image_size", None)
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -94,7 +94,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
     facts = list(dict.fromkeys(table.scale_note for table in tables if table.scale_note))
     if len(facts) > 1:  # describe the runs of several tables together
         runs = [
-            run for table, cells in figure.cells.items() for run in plot.table_specs[table].with_cells(cells).replicates
+            run for table, cells in figure.cells.items() for run in plot.table_specs[table].with_cells(cells).cell_seeds
         ]
         facts = [scale] if (scale := describe_scale(runs)) else facts
     if any(table.in_float16 for table in tables):

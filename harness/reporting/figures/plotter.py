@@ -199,12 +199,12 @@ class Plotter:
         curves = self._curves[table, cell]
         rows = curves[curves["metric"] == metric].drop_duplicates(["seed", "update"], keep="last")
         finite = rows[rows["value"].abs() < math.inf]
-        keys = {replicate.seed: replicate.encoder_key for replicate in table_spec.replicates}
+        keys = {cell_seed.seed: cell_seed.encoder_key for cell_seed in table_spec.cell_seeds}
         return finite.pivot(index="epoch", columns="seed", values="value").rename(columns=keys)
 
     def _read_directions(self, table: str, cell: str) -> dict[str, Sequence[int]]:
         """Return the images in each sector by epoch, if the first seed's pretraining run is done and not outdated."""
-        first = self.table_specs[table].with_cells([cell]).replicates[0]
+        first = self.table_specs[table].with_cells([cell]).cell_seeds[0]
         record = self._results.record(first.encoder_key)
         spec = first.pretraining
         if spec is None or record is None or self._results.state(record.key) != "done":

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness.config.expansion.expand import declared_cell_ids
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
 from harness.config.experiment.definition import Experiment, find_base
@@ -112,7 +112,7 @@ class _CustomRow:
         method: None for an encoder or a recipe.
         recipe: the training settings that differ from BYOL's, except for networks that the method does not have.
         cells: maps each BYOL cell to the custom cell that repeats it.
-        replicate: the runs for the first seed of the row's first cell.
+        cell_seed: the runs for the first seed of the row's first cell.
         overruled: the recipe's settings that the table overrides.
 
     """
@@ -122,12 +122,12 @@ class _CustomRow:
     method: MethodFile | None
     recipe: Mapping[str, object]
     cells: Mapping[str, str]
-    replicate: CellReplicate
+    cell_seed: CellSeed
     overruled: Sequence[str]
 
     @property
     def has_byols_encoder(self) -> bool:
-        return self.replicate.pretraining is not None and not find_own_encoder(self.recipe)
+        return self.cell_seed.pretraining is not None and not find_own_encoder(self.recipe)
 
 
 def _add_custom_rows(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
@@ -171,14 +171,14 @@ def _list_custom_rows(layout: TableLayout, table_spec: TableSpec) -> list[_Custo
     customs = []
     for name, cell in by_row.items():
         own_cells = {cell_id: other for cell_id, other in table_spec.custom_cells.items() if other.row == name}
-        replicate = table_spec.with_cells(own_cells).replicates[0]
+        cell_seed = table_spec.with_cells(own_cells).cell_seeds[0]
         custom = _CustomRow(
             name=name,
             label=_label_custom_row(cell, is_ambiguous=all_labels.count(cell.label) > 1),
             method=cell.method,
             recipe={setting: value for setting, value in cell.recipe.items() if value is not None},
             cells={other.repeats: cell_id for cell_id, other in own_cells.items()},
-            replicate=replicate,
+            cell_seed=cell_seed,
             overruled=cell.overruled,
         )
         customs.append(custom)
@@ -245,7 +245,7 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
             yield escape_controls(_describe_code(custom.label, custom.method))
         if custom.method or custom.recipe or custom.overruled:
             yield from map(escape_controls, _describe_training(custom))
-        if custom.replicate.pretraining is None:
+        if custom.cell_seed.pretraining is None:
             yield (
                 f"{custom.label} is evaluated like BYOL's encoder, but may differ from it in size and "
                 "pretraining data; the paper has no numbers for it."
@@ -264,13 +264,13 @@ def _describe_code(label: str, method: MethodFile) -> str:
 def _describe_training(custom: _CustomRow) -> Iterator[str]:
     """Yield how the training of a row differs from BYOL's, in its file and at this profile."""
     label = custom.label
-    here = {replaced.setting: replaced.here for replaced in custom.replicate.replaced}
+    here = {replaced.setting: replaced.here for replaced in custom.cell_seed.replaced}
     recipe = ", ".join(_describe_setting(name, value, here) for name, value in custom.recipe.items())
-    if recipe and custom.replicate.custom_probe:
+    if recipe and custom.cell_seed.custom_probe:
         yield f"{label} is pretrained with its own recipe: {recipe}."
     elif recipe:
         yield f"{label} is evaluated like BYOL, but pretrained with its own recipe: {recipe}."
-    elif custom.replicate.custom_probe:
+    elif custom.cell_seed.custom_probe:
         yield f"{label} is pretrained like BYOL."
     else:
         yield f"{label} is pretrained and evaluated like BYOL."

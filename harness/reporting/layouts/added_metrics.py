@@ -36,10 +36,10 @@ def add_metrics(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
 
 def _check_names(table_spec: TableSpec) -> None:
     experiment = table_spec.experiment
-    if not any(one.pretraining for one in table_spec.replicates):
+    if not any(one.pretraining for one in table_spec.cell_seeds):
         raise experiment.error("metrics", "no row pretrains; list them in the experiment that trains the encoders")
     known = [metric.name for metric in PRETRAINING_METRICS]
-    has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in table_spec.replicates)
+    has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in table_spec.cell_seeds)
     for name in experiment.display.metrics:
         may_be_custom = has_custom_method and name.startswith(PRETRAIN_METRIC_PREFIX)
         if name not in known and not may_be_custom:
@@ -48,7 +48,7 @@ def _check_names(table_spec: TableSpec) -> None:
 
 def _list_distinct_groups(layout: TableLayout, table_spec: TableSpec) -> list[str]:
     """Return the column groups, but only the last of several groups that evaluate the same encoders."""
-    encoders = {replicate.cell: replicate.encoder_key for replicate in table_spec.replicates}
+    encoders = {cell_seed.cell: cell_seed.encoder_key for cell_seed in table_spec.cell_seeds}
     group_by_encoders = {}
     for group in layout.groups:
         cells = [cells_by_group(row).get(group, "") for row in layout.rows]

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.table_spec import CellReplicate, TableSpec, describe_training
+from harness.config.expansion.table_spec import CellSeed, TableSpec, describe_training
 from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.experiment.definition import Experiment, read_table
 from harness.config.experiment.encoders import WEIGHTS, read_description
@@ -95,9 +95,9 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
     )
 
     published = {}
-    for replicate in table_spec.replicates:
-        if numbers := _read_published(experiment, replicate):
-            published[replicate.cell] = numbers
+    for cell_seed in table_spec.cell_seeds:
+        if numbers := _read_published(experiment, cell_seed):
+            published[cell_seed.cell] = numbers
     sources = [layout.source, experiment.display.source] if published else [layout.source]
     labels = experiment.display.labels
     metrics = [column.metric for column in layout.number_columns()]
@@ -147,14 +147,14 @@ def rank_rows(layout: TableLayout, table_spec: TableSpec, frame: pd.DataFrame) -
     return replace(layout, rows=tuple(sorted(layout.rows, key=rank)))
 
 
-def _read_published(experiment: Experiment, replicate: CellReplicate) -> dict[str, PaperNumber]:
+def _read_published(experiment: Experiment, cell_seed: CellSeed) -> dict[str, PaperNumber]:
     """Return the published numbers of a cell by metric."""
-    numbers = experiment.display.published.get(replicate.cell)
+    numbers = experiment.display.published.get(cell_seed.cell)
     if numbers is None or not experiment.has_protocol:
         return {}
     if not isinstance(numbers, dict):
-        numbers = {replicate.test_metric: numbers}
-    _check_names(experiment, f"published.{replicate.cell}", numbers, (replicate.test_metric, ONLINE_TOP1))
+        numbers = {cell_seed.test_metric: numbers}
+    _check_names(experiment, f"published.{cell_seed.cell}", numbers, (cell_seed.test_metric, ONLINE_TOP1))
     return {metric: PaperNumber(mean=mean) for metric, mean in numbers.items()}
 
 
@@ -190,10 +190,10 @@ def _describe_method_differences(table_spec: TableSpec) -> Iterator[str]:
     if experiment.cells:  # explicitly listed cells already show what they change
         return
     settings_by_row = {}
-    for replicate in table_spec.replicates:
-        row = table_spec.declared[replicate.cell].row
-        if replicate.pretraining and row not in settings_by_row:
-            settings_by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
+    for cell_seed in table_spec.cell_seeds:
+        row = table_spec.declared[cell_seed.cell].row
+        if cell_seed.pretraining and row not in settings_by_row:
+            settings_by_row[row] = dict(flatten_settings(to_json_value(cell_seed.pretraining)))
 
     differing = set()
     for name in set().union(*settings_by_row.values()):
@@ -233,7 +233,7 @@ def _describe_snapshots(table_spec: TableSpec) -> Iterator[str]:
 def _describe_extra_seeds(layout: TableLayout, table_spec: TableSpec) -> Iterator[str]:
     """Yield which cells have several seeds, if a results file has more seeds for some cells than for others."""
     shown = layout.locate_cells()
-    counts = Counter(one.cell for one in table_spec.replicates if one.cell in shown)
+    counts = Counter(one.cell for one in table_spec.cell_seeds if one.cell in shown)
     if all(count == len(table_spec.seeds[: table_spec.declared[cell].seeds]) for cell, count in counts.items()):
         return
     for seeds in sorted(set(counts.values()))[1:]:
@@ -256,10 +256,10 @@ def _derive_layout(table_spec: TableSpec) -> TableLayout:
     first_column, *_ = columns
     untrained_rows: list[TableRow] = [{"cell": cell, first_column: names[cell]} for cell in untrained]
 
-    replicates = [one for one in table_spec.replicates if not table_spec.declared[one.cell].repeats]
-    metrics_by_cell = {replicate.cell: _choose_metrics(table_spec, replicate) for replicate in replicates}
+    cell_seeds = [one for one in table_spec.cell_seeds if not table_spec.declared[one.cell].repeats]
+    metrics_by_cell = {cell_seed.cell: _choose_metrics(table_spec, cell_seed) for cell_seed in cell_seeds}
     metrics = tuple(dict.fromkeys(chain.from_iterable(metrics_by_cell.values())))
-    validated = {one.validation_metric for one in replicates if _can_win(table_spec, one)}
+    validated = {one.validation_metric for one in cell_seeds if _can_win(table_spec, one)}
 
     axes = _list_axes(table_spec)
     unvaried = [cell.name for cell in cells if axes and not cell.trial]
@@ -361,15 +361,15 @@ def _arrange_matrix(layout: TableLayout, table_spec: TableSpec, untrained: Seque
 def _add_evaluations(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return a layout whose columns of numbers are repeated for each evaluation."""
     experiment = table_spec.experiment
-    replicates = defaultdict[str, dict[str, CellReplicate]](dict)  # by evaluation, then by main cell
-    for replicate in table_spec.replicates:
-        cell = table_spec.declared[replicate.cell]
+    cell_seeds = defaultdict[str, dict[str, CellSeed]](dict)  # by evaluation, then by main cell
+    for cell_seed in table_spec.cell_seeds:
+        cell = table_spec.declared[cell_seed.cell]
         evaluation = cell.evaluation_name if cell.repeats else experiment.evaluations[0]
-        replicates[evaluation][cell.main_cell] = replicate
+        cell_seeds[evaluation][cell.main_cell] = cell_seed
 
     groups = {}
     cells_of_rows: list[dict[str, str]] = [{} for _ in layout.rows]
-    for evaluation, own in replicates.items():
+    for evaluation, own in cell_seeds.items():
         metrics = dict.fromkeys(chain.from_iterable(_choose_metrics(table_spec, one) for one in own.values()))
         heading = title_evaluation(experiment, evaluation, table_spec.evaluations)
         for name, column in (layout.groups or {NO_GROUP: ColumnGroup(title="")}).items():
@@ -427,30 +427,30 @@ def _list_axes(table_spec: TableSpec) -> tuple[str, ...]:
     return axes
 
 
-def _choose_metrics(table_spec: TableSpec, replicate: CellReplicate) -> tuple[str, ...]:
+def _choose_metrics(table_spec: TableSpec, cell_seed: CellSeed) -> tuple[str, ...]:
     """Return the metrics that a cell shows."""
     experiment = table_spec.experiment
-    tested = replicate.test_metric
+    tested = cell_seed.test_metric
     if not tested:
-        is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
+        is_supervised = cell_seed.pretraining and cell_seed.pretraining.objective.name == "supervised"
         return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
 
-    validated = replicate.validation_metric
+    validated = cell_seed.validation_metric
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
     compares_evaluations = len(experiment.evaluations) > 1 and not table_spec.has_rivals
-    if not _can_win(table_spec, replicate) or experiment.display.test == "all" or compares_evaluations:
-        return tuple(dict.fromkeys((tested, *_read_published(experiment, replicate))))
+    if not _can_win(table_spec, cell_seed) or experiment.display.test == "all" or compares_evaluations:
+        return tuple(dict.fromkeys((tested, *_read_published(experiment, cell_seed))))
     return (validated, tested)
 
 
-def _can_win(table_spec: TableSpec, replicate: CellReplicate) -> bool:
+def _can_win(table_spec: TableSpec, cell_seed: CellSeed) -> bool:
     """Return whether a cell competes by validation score. Listed cells and the winners of a search do not."""
     if table_spec.snapshot_groups:
-        return bool(replicate.validation_metric)
+        return bool(cell_seed.validation_metric)
     experiment = table_spec.experiment
     is_listed = bool(experiment.cells) and not experiment.varied
-    return bool(replicate.validation_metric) and not (is_listed or _has_chosen_values(experiment))
+    return bool(cell_seed.validation_metric) and not (is_listed or _has_chosen_values(experiment))
 
 
 def _find_released_numbers(table_spec: TableSpec) -> tuple[dict[str, dict[str, PaperNumber]], str]:
@@ -479,13 +479,13 @@ def _find_released_numbers(table_spec: TableSpec) -> tuple[dict[str, dict[str, P
 def _write_caption(table_spec: TableSpec) -> str:
     """Return what is compared, followed by the training and the evaluation."""
     experiment = table_spec.experiment
-    replicates = [one for one in table_spec.replicates if not is_before_training(one.cell)]
-    pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
-    evaluations = _name_evaluations(replicates)
+    cell_seeds = [one for one in table_spec.cell_seeds if not is_before_training(one.cell)]
+    pretrainings = [cell_seed.pretraining for cell_seed in cell_seeds if cell_seed.pretraining]
+    evaluations = _name_evaluations(cell_seeds)
     if pretrainings:
-        setup = [_describe_encoders(table_spec, pretrainings), describe_training(pretrainings, replicates), evaluations]
+        setup = [_describe_encoders(table_spec, pretrainings), describe_training(pretrainings, cell_seeds), evaluations]
     else:
-        datasets = dict.fromkeys(title_dataset(replicate.evaluation.data.dataset) for replicate in replicates)
+        datasets = dict.fromkeys(title_dataset(cell_seed.evaluation.data.dataset) for cell_seed in cell_seeds)
         setup = [f"{evaluations} on {join_words(datasets)}"]
     if fixed := _describe_fixed_settings(table_spec):
         setup.append(fixed)
@@ -526,8 +526,8 @@ def _describe_topic(table_spec: TableSpec) -> str:
     return topic
 
 
-def _name_evaluations(replicates: Sequence[CellReplicate]) -> str:
-    titles = [one.evaluation_config.title if one.evaluation_config else "no evaluation" for one in replicates]
+def _name_evaluations(cell_seeds: Sequence[CellSeed]) -> str:
+    titles = [one.evaluation_config.title if one.evaluation_config else "no evaluation" for one in cell_seeds]
     return join_words(dict.fromkeys(titles))
 
 
@@ -538,7 +538,7 @@ def _describe_encoders(table_spec: TableSpec, pretrainings: Sequence[PretrainSpe
         model = spec.model
         encoders.append(f"{model.encoder} x{model.width}" if model.width > 1 else model.encoder)
     text = join_words(dict.fromkeys(encoders))
-    starts = {table_spec.declared[one.cell].asked.get(WEIGHTS) for one in table_spec.replicates if one.pretraining}
+    starts = {table_spec.declared[one.cell].asked.get(WEIGHTS) for one in table_spec.cell_seeds if one.pretraining}
     if len(starts) == 1 and (weights := starts.pop()) and weights.value:
         text += f" continued from {read_description(str(weights.value)).title}"
     sizes = sorted({spec.data.image_size for spec in pretrainings})

@@ -122,11 +122,11 @@ def resolve_cell(address: str, profile: str) -> TableSpec:
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
     table_spec = expand_experiment(experiment, profile, cell=cell, also=(seed,))
-    replicates = tuple(replicate for replicate in table_spec.replicates if replicate.seed == seed)
-    if not replicates:
-        known = ", ".join(str(replicate.seed) for replicate in table_spec.replicates)
+    cell_seeds = tuple(cell_seed for cell_seed in table_spec.cell_seeds if cell_seed.seed == seed)
+    if not cell_seeds:
+        known = ", ".join(str(cell_seed.seed) for cell_seed in table_spec.cell_seeds)
         raise ConfigError(f"'{address}': the seeds of this cell are {known}")
-    return replace(table_spec, replicates=replicates)
+    return replace(table_spec, cell_seeds=cell_seeds)
 
 
 def find_best_cell(table_spec: TableSpec, among: str, results: Results) -> str:
@@ -146,7 +146,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     seed, use the first seed.
     """
     if ":" in address:
-        return resolve_cell(address, profile).replicates[0].encoder_key
+        return resolve_cell(address, profile).cell_seeds[0].encoder_key
     matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # not a mapping
     if address in matches:
         return address
@@ -290,11 +290,11 @@ def name_cell(sweep: str, profile: str) -> str:
         return sweep
     sweep = name
     table_spec = expand_experiment(recall_experiment(sweep, profile), profile)
-    replicates = [one for one in table_spec.replicates if not is_before_training(one.cell)]
-    trained = [one for one in replicates if one.pretraining]
+    cell_seeds = [one for one in table_spec.cell_seeds if not is_before_training(one.cell)]
+    trained = [one for one in cell_seeds if one.pretraining]
     cells_by_encoder: dict[str, str] = {}
-    for replicate in trained or replicates:  # cells that differ only in the evaluation share their encoder
-        cells_by_encoder.setdefault(replicate.encoder_key, replicate.cell)
+    for cell_seed in trained or cell_seeds:  # cells that differ only in the evaluation share their encoder
+        cells_by_encoder.setdefault(cell_seed.encoder_key, cell_seed.cell)
     first, *others = dict.fromkeys(cells_by_encoder.values())
     if others:
         raise ConfigError(

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.stack import StackReader
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.definition import Experiment, read_saved
 from harness.config.experiment.encoders import EncoderDescription, read_description, write_description
 from harness.config.experiment.options import choose_probe
@@ -104,7 +104,7 @@ def use_training_data(experiment: Experiment, profile: str) -> Experiment:
     if others:
         listed = join_words([f"{title} ({name})" for title, name in datasets.items()])
         raise ConfigError(f"{listed} were trained on different data", "name one dataset with --evaluate-on")
-    usual = expand_experiment(Experiment(encoders=experiment.encoders[:1]), profile).replicates[0]
+    usual = expand_experiment(Experiment(encoders=experiment.encoders[:1]), profile).cell_seeds[0]
     if dataset == usual.evaluation.data.dataset:
         return experiment
     if fixed:
@@ -151,7 +151,7 @@ def list_named_runs(address: str, profile: str) -> tuple[dict[int, str], int]:
     address = name_cell(address, profile)
     if ":" in address:
         cell = resolve_cell(address, profile)
-        encoders = {replicate.seed: replicate.encoder_key for replicate in cell.replicates}
+        encoders = {cell_seed.seed: cell_seed.encoder_key for cell_seed in cell.cell_seeds}
     else:
         key = resolve_run_key(address, profile, site.runs)
         run, _ = locate_weights(key, site.runs)
@@ -210,23 +210,23 @@ def warn_of_source_runs(table_specs: Iterable[TableSpec], site: Site) -> None:
     results = Results(site.runs)
     for table_spec in table_specs:
         keys_by_problem: dict[tuple[str, str], dict[str, None]] = {}
-        for replicate in table_spec.replicates:
-            for key, problem, option in _list_problems(replicate, results, site.runs):
+        for cell_seed in table_spec.cell_seeds:
+            for key, problem, option in _list_problems(cell_seed, results, site.runs):
                 keys_by_problem.setdefault((problem, _suggest_training(key, site, option)), {})[key] = None
         for (problem, remedy), keys in keys_by_problem.items():
             print_notice(f"{table_spec.name} has weights from a run that {problem}: {join_words(keys)}; {remedy}")
 
 
-def _list_problems(replicate: CellReplicate, results: Results, runs: RunsFolder) -> Iterator[tuple[str, str, str]]:
+def _list_problems(cell_seed: CellSeed, results: Results, runs: RunsFolder) -> Iterator[tuple[str, str, str]]:
     """Yield the key of each source with a problem, the problem, and the option of `harness run` that solves it."""
-    reference = replicate.reference
+    reference = cell_seed.reference
     if reference is None:
         return
     with suppress(RecordError):  # the command warns that the dependent runs cannot be read
         if problem := _find_problem(reference.run, reference.epoch, runs):
             yield reference.run, problem, ""
             return
-    sources = results.list_sources(replicate.encoder)
+    sources = results.list_sources(cell_seed.encoder)
     for record in results.list_records(sources):
         if files := find_changed_files(record, sources, runs):
             yield record.key, f"was computed by code that has changed since ({name_files(files)})", " --redo-changed"

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expansion.table_spec import CellReplicate, ReplacedSetting, TableSpec
+from harness.config.expansion.table_spec import CellSeed, ReplacedSetting, TableSpec
 from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
 from harness.specs.run_key import flatten_settings, run_key, to_json_value
 
@@ -25,19 +25,19 @@ def shorten_for_smoke_test(table_specs: Sequence[TableSpec]) -> list[TableSpec]:
     encoders: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
-    def shorten(replicate: CellReplicate) -> CellReplicate:
-        encoder = encoders.setdefault(_smoke_test_signature(replicate.encoder), replicate.encoder.for_smoke_test())
+    def shorten(cell_seed: CellSeed) -> CellSeed:
+        encoder = encoders.setdefault(_smoke_test_signature(cell_seed.encoder), cell_seed.encoder.for_smoke_test())
         key = run_key(encoder)
-        evaluation = replicate.evaluation.for_smoke_test()
-        candidates = replicate.candidates
+        evaluation = cell_seed.evaluation.for_smoke_test()
+        candidates = cell_seed.candidates
         # in a cell without an evaluation, both keys refer to the pretraining run
-        if replicate.evaluation_key != replicate.encoder_key:
-            signatures = [_smoke_test_signature(run) for run in (replicate.evaluation, *candidates[:1])]
+        if cell_seed.evaluation_key != cell_seed.encoder_key:
+            signatures = [_smoke_test_signature(run) for run in (cell_seed.evaluation, *candidates[:1])]
             signature = f"{encoder.kind} {encoder.architecture} {encoder.cost_name} {signatures}"
-            short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
+            short = _short_evaluation(cell_seed.evaluation, cell_seed.candidates, key)
             evaluation, candidates = evaluations.setdefault(signature, short)
         return replace(
-            replicate,
+            cell_seed,
             encoder=encoder,
             encoder_key=key,
             evaluation=evaluation,
@@ -46,14 +46,14 @@ def shorten_for_smoke_test(table_specs: Sequence[TableSpec]) -> list[TableSpec]:
             replaced=_SMOKE_TEST_NOTE,
         )
 
-    return [replace(table_spec, replicates=tuple(map(shorten, table_spec.replicates))) for table_spec in table_specs]
+    return [replace(table_spec, cell_seeds=tuple(map(shorten, table_spec.cell_seeds))) for table_spec in table_specs]
 
 
 def map_short_to_full_keys(short: Sequence[TableSpec], full: Sequence[TableSpec]) -> dict[str, str]:
     """Map the key of each short run to the key of one of the full runs that it replaces."""
     full_keys: dict[str, str] = {}
     for short_table, full_table in zip(short, full, strict=True):
-        for short_runs, full_runs in zip(short_table.replicates, full_table.replicates, strict=True):
+        for short_runs, full_runs in zip(short_table.cell_seeds, full_table.cell_seeds, strict=True):
             full_keys[short_runs.encoder_key] = full_runs.encoder_key
             for candidate in short_runs.keys[1:-1]:
                 full_keys[candidate] = full_runs.keys[1]

@@ -205,9 +205,9 @@ class Mlflow:
         """Send only the rows of `asked`, without listing the experiment's other rows."""
         experiment_id = self._open_experiment(defined)
         places = list_places(defined, asked)
-        for replicate in asked.replicates:
+        for cell_seed in asked.cell_seeds:
             with _skip_faulty_row(warn):
-                place = places[identify_row(replicate)]
+                place = places[identify_row(cell_seed)]
                 self._send_config(self._send_row(experiment_id, place, runs), place, warn)
 
     def tag_lost_rows(self, runs: RunsFolder) -> None:
@@ -247,7 +247,7 @@ class Mlflow:
         tag = _name_file_tag(CONFIG_FILE)
         if run is None or tag in run.data.tags or not self._accepts_artifacts:
             return
-        config = describe_config(place.replicate)
+        config = describe_config(place.cell_seed)
         try:
             with self._connect(writes=True) as client:
                 self._upload_artifacts(run, {CONFIG_FILE: config})
@@ -288,7 +288,7 @@ class Mlflow:
                 else:
                     self.rows_sent += 1
                     return run
-        raise RefusedError(f"MLflow at {mask_address(self.uri)} rejected a run of {place.replicate.cell}: {reason}")
+        raise RefusedError(f"MLflow at {mask_address(self.uri)} rejected a run of {place.cell_seed.cell}: {reason}")
 
     def _open_experiment(self, table_spec: TableSpec) -> str:
         """Return the id of an experiment, which is created if necessary."""
@@ -514,7 +514,7 @@ def _create_run(client: MlflowClient, experiment_id: str, row_id: str, name: str
 
 def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: RunsFolder | None) -> Run | None:
     """Update a row's MLflow run, hide the other runs for the same cell and seed, and return the updated run."""
-    row_id = identify_row(place.replicate)
+    row_id = identify_row(place.cell_seed)
     stored = _find_runs(client, experiment_id, row_id)
     results = Results(runs)  # read after MLflow, so that no other command has sent newer records
     row = build_row(place, results)

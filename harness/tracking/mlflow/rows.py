@@ -26,7 +26,7 @@ from typing import NamedTuple
 import yaml
 from mlflow.entities import Dataset, DatasetInput, InputTag, Metric, Run
 
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.core.files import shared_path_exists
 from harness.core.from_dict import from_dict
 from harness.specs.encoders import ImportedEncoderSpec
@@ -64,14 +64,14 @@ class Place(NamedTuple):
     """A cell and seed of an experiment; `standing` says whether it is in the experiment's current definition."""
 
     table_spec: TableSpec
-    replicate: CellReplicate
+    cell_seed: CellSeed
     standing: str
 
 
 def list_places(defined: TableSpec, asked: TableSpec) -> dict[str, Place]:
     """Return the cells and seeds of the current definition and of the command's request, by row id."""
-    places = {identify_row(one): Place(asked, one, NOT_DEFINED) for one in asked.replicates}
-    return places | {identify_row(one): Place(defined, one, CURRENT) for one in defined.replicates}
+    places = {identify_row(one): Place(asked, one, NOT_DEFINED) for one in asked.cell_seeds}
+    return places | {identify_row(one): Place(defined, one, CURRENT) for one in defined.cell_seeds}
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ class MlflowRow:
     """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
 
     name: str
-    replicate: CellReplicate
+    cell_seed: CellSeed
     status: str
     records: list[Record]
     logs: dict[str, tuple[Record, MetricLog]]
@@ -96,9 +96,9 @@ class MlflowRow:
 
     def list_parameters(self) -> dict[str, str]:
         """Return the row's settings, and its runs' start times, which distinguish a result from a rerun."""
-        replicate = self.replicate
-        settings = {**replicate.settings, "cell": replicate.cell, "seed": replicate.seed}
-        settings |= {"encoder_key": replicate.encoder_key, "evaluation_key": replicate.evaluation_key}
+        cell_seed = self.cell_seed
+        settings = {**cell_seed.settings, "cell": cell_seed.cell, "seed": cell_seed.seed}
+        settings |= {"encoder_key": cell_seed.encoder_key, "evaluation_key": cell_seed.evaluation_key}
         for role, (record, _) in self.logs.items():
             settings[f"{role}_started"] = record.started_unix_s
         return {setting: str(value)[:MAX_CHARACTERS] for setting, value in settings.items()}
@@ -137,27 +137,27 @@ class MlflowRow:
 
 def build_row(place: Place, results: Results) -> MlflowRow | None:
     """Return the row of a cell and seed; None if it has no valid run here, or if a record cannot be read."""
-    table_spec, replicate, standing = place
-    records = [record for record in results.list_records(replicate.keys) if record.state != "retired"]
+    table_spec, cell_seed, standing = place
+    records = [record for record in results.list_records(cell_seed.keys) if record.state != "retired"]
     valid = {one.key: one for one in records if one.kind != "imported" and results.state(one.key) != OUTDATED}
-    if results.runs is None or not valid or not results.unreadable.isdisjoint(replicate.keys):
+    if results.runs is None or not valid or not results.unreadable.isdisjoint(cell_seed.keys):
         return None
-    state = results.seed_state(replicate)
+    state = results.seed_state(cell_seed)
     if state == "pending" and any(record.state == "running" for record in records):
         state = "running"
 
     logs = {}
-    for role, key in zip(ROLES, (replicate.encoder_key, replicate.evaluation_key), strict=True):
+    for role, key in zip(ROLES, (cell_seed.encoder_key, cell_seed.evaluation_key), strict=True):
         if key in valid:  # a cell without an evaluation has one run in both roles
             logs[role] = valid.pop(key), results.runs.metric_log(key)
     finished = results.finished(record.key for record, _ in logs.values())
-    sources = [key for key in results.list_sources(replicate.encoder) if key not in replicate.keys]
+    sources = [key for key in results.list_sources(cell_seed.encoder) if key not in cell_seed.keys]
     tags = {
         CURRENT_TAG: standing,
         "state": state,
         "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
         "error": " ".join(record.error for record in records if record.error)[:MAX_CHARACTERS],
-        "encoder_file": _locate_encoder(replicate, results.runs),
+        "encoder_file": _locate_encoder(cell_seed, results.runs),
         **_describe_source([record for record, _ in logs.values()] or records),
         OUTDATED_TAG: " ".join(record.key for record in records if results.state(record.key) == OUTDATED),
         **_pack_records([*records, *results.list_records(sources)]),
@@ -167,24 +167,24 @@ def build_row(place: Place, results: Results) -> MlflowRow | None:
         ),
     }
     scores = _collect_scores(finished, table_spec)
-    label = table_spec.row_names.get(replicate.cell) or table_spec.paper_names.get(replicate.cell)
-    name = f"{label or replicate.cell}, seed {replicate.seed}"
-    return MlflowRow(name, replicate, STATUS_BY_STATE[state], records, logs, scores, tags)
+    label = table_spec.row_names.get(cell_seed.cell) or table_spec.paper_names.get(cell_seed.cell)
+    name = f"{label or cell_seed.cell}, seed {cell_seed.seed}"
+    return MlflowRow(name, cell_seed, STATUS_BY_STATE[state], records, logs, scores, tags)
 
 
-def describe_config(replicate: CellReplicate) -> bytes:
+def describe_config(cell_seed: CellSeed) -> bytes:
     """Return all settings of a row as YAML, after the profile and the overrides have been applied."""
-    config = {"encoder": to_json_value(replicate.encoder), "evaluation": to_json_value(replicate.evaluation_config)}
+    config = {"encoder": to_json_value(cell_seed.encoder), "evaluation": to_json_value(cell_seed.evaluation_config)}
     return yaml.safe_dump(config, sort_keys=False, allow_unicode=True).encode()
 
 
-def _locate_encoder(replicate: CellReplicate, runs: RunsFolder) -> str:
+def _locate_encoder(cell_seed: CellSeed, runs: RunsFolder) -> str:
     """Return the path of the encoder's weights; empty if there are none, as before the end of pretraining."""
-    encoder = replicate.encoder
+    encoder = cell_seed.encoder
     if isinstance(encoder, ImportedEncoderSpec):
         file = runs.encoder_file(encoder.weights_key, encoder.epoch)
     else:
-        file = runs.encoder_file(replicate.encoder_key)
+        file = runs.encoder_file(cell_seed.encoder_key)
     return str(file) if shared_path_exists(file) else ""
 
 
@@ -205,8 +205,8 @@ def _open_system_log(log: MetricLog) -> MetricLog:
     return MetricLog(log.path.with_name(SYSTEM_METRICS_FILE))
 
 
-def identify_row(replicate: CellReplicate) -> str:
-    return f"{replicate.cell}/{replicate.seed}/{replicate.evaluation_key}"
+def identify_row(cell_seed: CellSeed) -> str:
+    return f"{cell_seed.cell}/{cell_seed.seed}/{cell_seed.evaluation_key}"
 
 
 def short_digest(content: bytes) -> str:
@@ -358,10 +358,10 @@ def describe_view(table_spec: TableSpec) -> str:
 
     The first column is the validation result, and the first charts plot it against each swept setting.
     """
-    replicates = {replicate.cell: replicate for replicate in table_spec.replicates}.values()  # one for each cell
-    metrics = [replicate.validation_metric for replicate in replicates]
+    cell_seeds = {cell_seed.cell: cell_seed for cell_seed in table_spec.cell_seeds}.values()  # one for each cell
+    metrics = [cell_seed.validation_metric for cell_seed in cell_seeds]
     if table_spec.shows_all_test_results:
-        metrics += [replicate.test_metric for replicate in replicates]
+        metrics += [cell_seed.test_metric for cell_seed in cell_seeds]
     metrics = [metric for metric in dict.fromkeys(metrics) if metric]
     if not metrics:
         metrics = ["pretrain.loss"]

@@ -38,7 +38,7 @@ def write_sweep(**fields: object) -> None:
 
 def evaluated_sizes(profile: str = "laptop") -> list[int]:
     """Return the evaluation image sizes of the sweep `mine`. The laptop profile's untrained encoder comes last."""
-    return [replicate.evaluation.data.image_size for replicate in expand_table("mine", profile).replicates]
+    return [cell_seed.evaluation.data.image_size for cell_seed in expand_table("mine", profile).cell_seeds]
 
 
 def check_size_notes(expected: list[tuple[object, ...]], profile: str = "laptop") -> list[str]:
@@ -172,7 +172,7 @@ def test_dense_tasks_refuse_encoders_without_feature_maps(evaluation: str, capsy
     """Check that a dense task takes an imported ResNet, and refuses another library's network before anything runs."""
     describe_import("theirs", 224)
     write_sweep(encoders=["theirs"], evaluate=evaluation)
-    assert expand_table("mine", "laptop").replicates
+    assert expand_table("mine", "laptop").cell_seeds
     describe_import("theirs", 224, library="timm")
     assert main(["plan", "mine"]) == 2
     assert mentions(capsys.readouterr().err, evaluation, "theirs", "ResNet")

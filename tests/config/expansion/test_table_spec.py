@@ -25,11 +25,11 @@ IMAGES = 64
 def of_table_17(dataset: str, image_size: int) -> dict[str, PretrainSpec]:
     """Return the BYOL runs of Table 17 by cell, with the given dataset and image size."""
     found = {}
-    for replicate in expand_table("17", "laptop", 1).replicates:
-        if replicate.cell.startswith("byol"):
-            assert isinstance(replicate.encoder, PretrainSpec)
-            data = replace(replicate.encoder.data, dataset=dataset, image_size=image_size)
-            found[replicate.cell] = replace(replicate.encoder, data=data)
+    for cell_seed in expand_table("17", "laptop", 1).cell_seeds:
+        if cell_seed.cell.startswith("byol"):
+            assert isinstance(cell_seed.encoder, PretrainSpec)
+            data = replace(cell_seed.encoder.data, dataset=dataset, image_size=image_size)
+            found[cell_seed.cell] = replace(cell_seed.encoder, data=data)
     return found
 
 
@@ -77,8 +77,8 @@ def test_blur_begins_at_the_first_size_whose_kernel_exceeds_a_pixel() -> None:
 @pytest.mark.slow
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
     for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
-        replicates = expand_table(table, "laptop", 1).replicates
-        first = next(one for one in replicates if one.cell == cells[0])
-        second = next(one for one in replicates if one.cell == cells[1])
+        cell_seeds = expand_table(table, "laptop", 1).cell_seeds
+        first = next(one for one in cell_seeds if one.cell == cells[0])
+        second = next(one for one in cell_seeds if one.cell == cells[1])
         assert first.evaluation_key != second.evaluation_key
         assert (first.condition == second.condition) == (table == "17")

@@ -81,10 +81,10 @@ def test_large_supervised_baselines_have_randaugment() -> None:
 
 def test_a_cell_can_set_optional_fields(table: Write) -> None:
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
-    replicate = expand_table("5b", "laptop", 1, "only").replicates[0]
-    assert isinstance(replicate.encoder, PretrainSpec)
-    assert (replicate.encoder.objective.normalization, replicate.encoder.schedule.decay) == ("none", "none")
-    assert replicate.evaluation.optimizer == "adam"
+    cell_seed = expand_table("5b", "laptop", 1, "only").cell_seeds[0]
+    assert isinstance(cell_seed.encoder, PretrainSpec)
+    assert (cell_seed.encoder.objective.normalization, cell_seed.encoder.schedule.decay) == ("none", "none")
+    assert cell_seed.evaluation.optimizer == "adam"
 
 
 def test_a_grid_gives_cells_with_their_ids_and_values_in_order(table: Write) -> None:
@@ -118,7 +118,7 @@ def test_a_grid_without_cells_or_with_equal_ids_is_refused(table: Write, cell: s
 def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
     table_spec = expand_table("5b", "imagenet", 1)
-    a, b = table_spec.replicates
+    a, b = table_spec.cell_seeds
     assert a.encoder_key == b.encoder_key
     assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
     assert [spec.kind for spec in table_spec.runs().values()] == ["pretrain", "linear", "linear"]
@@ -126,7 +126,7 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
 
 def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
-    a, b = (replicate.evaluation for replicate in expand_table("5b", "imagenet", 1).replicates)
+    a, b = (cell_seed.evaluation for cell_seed in expand_table("5b", "imagenet", 1).cell_seeds)
     assert isinstance(a, LinearSpec)
     assert isinstance(b, LinearSpec)
     assert a.subject == b.subject
@@ -137,7 +137,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
 def test_a_cell_without_an_evaluation_shows_training_metrics(table: Write) -> None:
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
     table_spec = expand_table("5b", "imagenet", 1)
-    byol, supervised = table_spec.replicates
+    byol, supervised = table_spec.cell_seeds
     assert supervised.evaluation == supervised.encoder
     assert supervised.evaluation_key == supervised.encoder_key
     assert supervised.at_paper_scale
@@ -158,7 +158,7 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
     """Check that Table 7's linear evaluation adds pretraining's augmentations to the evaluation's crop and flip."""
     table("  - {id: plain}\n  - {id: changed, evaluate: {data.view: byol.first}}\n")
     for profile, crop, flip in (("imagenet", (0.08, 1.0), 0.5), ("laptop", (0.4, 1.0), 0.0)):
-        plain, changed = (replicate.evaluation for replicate in expand_table("5b", profile, 1).replicates[:2])
+        plain, changed = (cell_seed.evaluation for cell_seed in expand_table("5b", profile, 1).cell_seeds[:2])
         subject = pretrainings_by_cell(expand_table("5b", profile, 1))["plain"]
         assert isinstance(plain, LinearSpec)
         assert isinstance(changed, LinearSpec)
@@ -186,17 +186,17 @@ def test_selecting_seeds_and_a_cell_changes_no_key() -> None:
     few = expand_table("5b", "laptop", 2, "simclr")
     assert few.seeds == (0, 1)
     assert few.cells == ("simclr",)
-    assert [m for m in full.replicates if m.cell == "simclr" and m.seed < 2] == list(few.replicates)
-    assert all(replicate.evaluation.subject == replicate.encoder_key for replicate in full.replicates)
+    assert [m for m in full.cell_seeds if m.cell == "simclr" and m.seed < 2] == list(few.cell_seeds)
+    assert all(cell_seed.evaluation.subject == cell_seed.encoder_key for cell_seed in full.cell_seeds)
 
 
 def test_a_profile_adds_an_untrained_encoder_that_needs_no_training() -> None:
     full = expand_table("5b", "laptop")
-    rows = [replicate for replicate in full.replicates if replicate.cell == UNTRAINED_CELL]
+    rows = [cell_seed for cell_seed in full.cell_seeds if cell_seed.cell == UNTRAINED_CELL]
     assert full.cells[-1] == UNTRAINED_CELL
-    assert [replicate.seed for replicate in rows] == [0, 1, 2]
-    assert all(isinstance(replicate.encoder, UntrainedEncoderSpec) for replicate in rows)
-    assert not {replicate.encoder_key for replicate in rows} & full.runs().keys()
+    assert [cell_seed.seed for cell_seed in rows] == [0, 1, 2]
+    assert all(isinstance(cell_seed.encoder, UntrainedEncoderSpec) for cell_seed in rows)
+    assert not {cell_seed.encoder_key for cell_seed in rows} & full.runs().keys()
     assert UNTRAINED_CELL not in expand_table("5b", "imagenet").cells
     assert UNTRAINED_CELL not in declared_cell_ids("5b")
 
@@ -207,7 +207,7 @@ def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
         table_spec = expand_table("5b", profile, 2)
         assert table_spec.cells == ("rand", "small")
         assert [spec.kind for spec in table_spec.runs().values()] == ["linear"] * len(table_spec.runs())
-    encoders = [replicate.encoder for replicate in table_spec.replicates]
+    encoders = [cell_seed.encoder for cell_seed in table_spec.cell_seeds]
     assert encoders == [
         UntrainedEncoderSpec(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
         for encoder in ("resnet50", "resnet18")
@@ -243,10 +243,10 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
     )
     found = expand_table("5b", "imagenet", 1)
     assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
-    for replicate in found.replicates:
-        assert isinstance(replicate.encoder, PretrainSpec)
-        assert isinstance(replicate.evaluation, LogisticSpec)
-        assert replicate.cell == f"{replicate.evaluation.data.dataset}_{replicate.encoder.objective.tau_base}"
+    for cell_seed in found.cell_seeds:
+        assert isinstance(cell_seed.encoder, PretrainSpec)
+        assert isinstance(cell_seed.evaluation, LogisticSpec)
+        assert cell_seed.cell == f"{cell_seed.evaluation.data.dataset}_{cell_seed.encoder.objective.tau_base}"
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def list_keys(study: Study) -> set[str]:
 
 
 def find_pretraining(command: str) -> PretrainSpec:
-    spec = select(command).resolved.table_specs[0].replicates[0].pretraining
+    spec = select(command).resolved.table_specs[0].cell_seeds[0].pretraining
     assert spec is not None
     return spec
 
@@ -172,8 +172,8 @@ def test_the_id_of_a_cell_can_use_a_short_name() -> None:
     Path("mine.yaml").write_text('cells:\n  - {id: "lr_{lr}", grid: {lr: [0.1, 0.2]}, evaluate: {batch_size: 64}}\n')
     (table,) = Study("mine.yaml", profile="imagenet").resolved.table_specs
     assert table.cells == ("lr_0.1", "lr_0.2")
-    assert [one.settings["optimizer.base_lr"] for one in table.replicates] == [0.1, 0.2]
-    assert table.replicates[0].settings["evaluate.batch_size"] == 64
+    assert [one.settings["optimizer.base_lr"] for one in table.cell_seeds] == [0.1, 0.2]
+    assert table.cell_seeds[0].settings["evaluate.batch_size"] == 64
 
 
 @pytest.mark.parametrize("order", ["hue=0.3 second.hue=0.05", "second.hue=0.05 hue=0.3"])

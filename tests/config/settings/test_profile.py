@@ -23,7 +23,7 @@ RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").gl
 
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
 def test_single_gpu_profiles_adapt_the_probe_except_in_raft_tables(profile: str) -> None:
-    probe, raft = (expand_table(table, profile, 1, "byol").replicates[0].evaluation for table in ("5b", "raft1"))
+    probe, raft = (expand_table(table, profile, 1, "byol").cell_seeds[0].evaluation for table in ("5b", "raft1"))
     assert (probe.batch_size, min(probe.learning_rates), max(probe.learning_rates)) == (256, 0.1, 100)
     assert (raft.batch_size, raft.learning_rates) == (512, (5e-4,))
 
@@ -43,7 +43,7 @@ def test_the_imagenette_profile_has_the_settings_of_the_release(table: Write) ->
 def test_the_short_profile_has_the_preset_of_the_release(table: Write, recipe: str) -> None:
     """Check imagenet-short against the release's configs/byol.py for 40 epochs, and against its configs/eval.py."""
     table(f"  - {{id: only, recipe: {recipe}}}\n")
-    (replicate,) = expand_table("5b", "imagenet-short", 1).replicates
+    (cell_seed,) = expand_table("5b", "imagenet-short", 1).cell_seeds
     released = {
         "data.dataset": "imagenet",
         "data.image_size": 224,
@@ -61,13 +61,13 @@ def test_the_short_profile_has_the_preset_of_the_release(table: Write, recipe: s
         "evaluate.batch_size": 4096,
         "evaluate.epochs": 80,
     }
-    assert {name: replicate.settings[name] for name in released} == released
+    assert {name: cell_seed.settings[name] for name in released} == released
 
 
 def test_the_short_profile_trains_byol_once(table: Write) -> None:
     """Check that the recipes for 300 and 1000 epochs become the same run, although 0.45 * 0.3 / 0.3 is not 0.45."""
     table("  - {id: short, recipe: byol_r50_300ep}\n  - {id: long, recipe: byol_r50_1000ep}\n")
-    short, long = expand_table("5b", "imagenet-short", 1).replicates
+    short, long = expand_table("5b", "imagenet-short", 1).cell_seeds
     assert short.encoder_key == long.encoder_key
 
 
@@ -117,7 +117,7 @@ def test_common_rules_apply_to_evaluations_without_a_profile_section(
     edit("evaluations/knn_imagenet.yaml", "image_size: encoder", "image_size: 224")
     table(f"  - {{id: only, evaluation: knn_imagenet, evaluate: {{data.dataset: {dataset}}}}}\n")
     assert not any(sections["knn"] for *_, sections in Profile.read(profile).files)
-    knn = expand_table("5b", profile, 1, "only").replicates[0].evaluation
+    knn = expand_table("5b", profile, 1, "only").cell_seeds[0].evaluation
     assert (knn.data.dataset, knn.data.image_size, knn.precision) == expected
 
 
@@ -159,8 +159,8 @@ def test_recipe_specific_rules_take_precedence(table: Write) -> None:
     assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-2)
     assert (cells["raft"].schedule.batch_size, cells["raft"].schedule.epochs) == (64, 40)
     assert cells["raft"].model.projector == (128, 32)
-    assert expand_table("raft1", "laptop", 1, "byol").replicates[0].evaluation.learning_rates == (5e-3,)
-    assert expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation.learning_rates == (
+    assert expand_table("raft1", "laptop", 1, "byol").cell_seeds[0].evaluation.learning_rates == (5e-3,)
+    assert expand_table("5b", "laptop", 1, "byol").cell_seeds[0].evaluation.learning_rates == (
         100,
         30,
         10,
@@ -221,19 +221,19 @@ def test_null_values_are_not_scaled(table: Write) -> None:
     ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 15)]
 )
 def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
-    replicates = expand_table(table, profile).replicates
-    assert len({m.cell for m in replicates if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells
+    cell_seeds = expand_table(table, profile).cell_seeds
+    assert len({m.cell for m in cell_seeds if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells
 
 
 @pytest.mark.parametrize(("table_id", "cell"), [("5b", "byol"), ("2a", "byol_10pct")])
 def test_one_variable_replaces_bfloat16(table_id: str, cell: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that HARNESS_PRECISION changes the bfloat16 runs and no others."""
-    usual, on_cpu = (expand_table(table_id, name, 1, cell).replicates[0] for name in ("gpu-day", "laptop"))
+    usual, on_cpu = (expand_table(table_id, name, 1, cell).cell_seeds[0] for name in ("gpu-day", "laptop"))
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
-    half = expand_table(table_id, "gpu-day", 1, cell).replicates[0]
+    half = expand_table(table_id, "gpu-day", 1, cell).cell_seeds[0]
     assert {spec.precision for spec in (half.encoder, *(half.candidates or [half.evaluation]))} == {"float16"}
     assert half.encoder_key != usual.encoder_key
-    assert expand_table(table_id, "laptop", 1, cell).replicates[0].evaluation_key == on_cpu.evaluation_key
+    assert expand_table(table_id, "laptop", 1, cell).cell_seeds[0].evaluation_key == on_cpu.evaluation_key
     monkeypatch.setenv("HARNESS_PRECISION", "fp16")
     with raises_naming(ConfigError, "HARNESS_PRECISION=fp16", "bfloat16", "float16", "float32"):
         expand_table(table_id, "gpu-day", 1, cell)

@@ -88,7 +88,7 @@ def test_clipped_lars_gets_the_same_largest_step() -> None:
 def expand_example(method: str, profile: str, **changes: Any) -> PretrainSpec:
     settings = {name.replace("__", "."): new for name, new in changes.items()}
     study = Study(method=EXAMPLE_METHODS[method], profile=profile, seeds=1, set=settings)
-    return study.resolved.table_specs[0].replicates[0].pretraining
+    return study.resolved.table_specs[0].cell_seeds[0].pretraining
 
 
 @pytest.mark.parametrize(("method", "written"), [("simsiam", 0.05), ("lejepa", 5e-4)])

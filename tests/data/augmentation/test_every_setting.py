@@ -81,7 +81,7 @@ def test_the_strengths_of_unused_operations_do_not_change_the_run_key() -> None:
 
 
 def test_a_linear_probe_keeps_a_view_with_any_operation_besides_crop_and_flip() -> None:
-    probe = expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation
+    probe = expand_table("5b", "imagenet", 1, "byol").cell_seeds[0].evaluation
     assert isinstance(probe, LinearSpec)
     dropped = []
     for name in (*PROBABILITIES, "operations"):

@@ -98,7 +98,7 @@ def test_a_wrong_copy_is_refused(
 def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
     def list_cells() -> set[tuple[str, str, bool]]:
-        return {(one.cell, one.evaluation_key, one.at_paper_scale) for one in expand_table("3", "imagenet").replicates}
+        return {(one.cell, one.evaluation_key, one.at_paper_scale) for one in expand_table("3", "imagenet").cell_seeds}
 
     shrink_dataset("cars", monkeypatch)
     seen = papers = list_cells()
@@ -126,12 +126,12 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     declare(["evaluate", encoder, "--evaluate", "knn_imagenet", "--evaluate-on", "cars", "--name", "mine"])
     table_spec = expand_table("mine", "laptop")
     runs = read_site().runs
-    spec = table_spec.replicates[0].evaluation
+    spec = table_spec.cell_seeds[0].evaluation
     forget_datasets()  # as in a worker
     execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
     file = own_checkout / "results.json"
     results = Results(runs)
-    write_results_file(file, results, table_spec.replicates[0].keys, "test", pack_definitions([table_spec.name]))
+    write_results_file(file, results, table_spec.cell_seeds[0].keys, "test", pack_definitions([table_spec.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()
     (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")

@@ -66,7 +66,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
 
 @pytest.mark.slow
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    spec = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
+    spec = expand_table("4a", "laptop", 1, "byol_detection").cell_seeds[0].evaluation
     assert isinstance(spec, DetectionSpec)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0, test_edge=32)
     record = ended(runs, place, data, small)
@@ -77,7 +77,7 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: Run
 
 @pytest.mark.slow
 def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
+    spec = expand_table("4b", "laptop", 1, "byol").cell_seeds[0].evaluation
     assert isinstance(spec, DepthSpec)
     small = replace(spec, **SMALL)
     record = ended(runs, place, data, small)

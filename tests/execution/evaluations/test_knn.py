@@ -44,22 +44,22 @@ def test_double_precision_is_refused_because_the_votes_would_ignore_it(own_check
 
 
 def test_it_costs_a_hundredth_of_pretraining_and_fits_into_16_gb() -> None:
-    (replicate,) = expand_table("neighbours", "imagenet", cell="byol").replicates
-    assert isinstance(replicate.encoder, PretrainSpec)
+    (cell_seed,) = expand_table("neighbours", "imagenet", cell="byol").cell_seeds
+    assert isinstance(cell_seed.encoder, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))
     pretraining, evaluation = (
-        estimate_cost(spec, replicate.specs, scale) for spec in (replicate.encoder, replicate.evaluation)
+        estimate_cost(spec, cell_seed.specs, scale) for spec in (cell_seed.encoder, cell_seed.evaluation)
     )
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
     bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
-    assert bank < peak_gpu_bytes(replicate.evaluation, replicate.specs, 1) < 16e9
+    assert bank < peak_gpu_bytes(cell_seed.evaluation, cell_seed.specs, 1) < 16e9
 
 
 def test_transfer_has_the_images_of_the_logistic_regression(own_checkout: Path) -> None:
     """Check that no profile gives `transfer_knn` other images than `transfer_linear`, whose features it shares."""
     for profile in sorted((own_checkout / "experiments" / "profiles").glob("*.yaml")):
         votes, fits = (
-            expand_table("neighbours", profile.stem, cell=cell).replicates[0].evaluation for cell in ("votes", "fits")
+            expand_table("neighbours", profile.stem, cell=cell).cell_seeds[0].evaluation for cell in ("votes", "fits")
         )
         assert isinstance(votes, KnnSpec)
         assert isinstance(fits, LogisticSpec)
@@ -67,11 +67,11 @@ def test_transfer_has_the_images_of_the_logistic_regression(own_checkout: Path) 
 
 
 def test_an_untrained_encoder_is_evaluated_from_spec_to_record(runs: RunsFolder, data: Path) -> None:
-    (replicate,) = expand_table("neighbours", "laptop", cell="random").replicates
-    assert isinstance(replicate.evaluation, KnnSpec)
-    write_spec(runs, replicate.encoder)
-    key = write_spec(runs, replicate.evaluation)
+    (cell_seed,) = expand_table("neighbours", "laptop", cell="random").cell_seeds
+    assert isinstance(cell_seed.evaluation, KnnSpec)
+    write_spec(runs, cell_seed.encoder)
+    key = write_spec(runs, cell_seed.evaluation)
     record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
-    assert (record.state, record.kind, key) == ("done", "knn", replicate.evaluation_key)
+    assert (record.state, record.kind, key) == ("done", "knn", cell_seed.evaluation_key)
     assert 50 < record.results["knn_imagenet.top1"] < record.results["knn_imagenet.top5"] <= 100
     assert record.selection["candidates"] == ["neighbours=20", "neighbours=200"]

@@ -48,8 +48,8 @@ def short_evaluation(kind: str) -> Any:
         "depth": ("4b", "byol", few),
         "detection": ("4a", "byol_detection", few | {"samples": 8, "warmup_steps": 0, "test_edge": 32}),
     }[kind]
-    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
-    spec: Any = replicate.candidates[0] if replicate.candidates else replicate.evaluation
+    cell_seed = expand_table(table, "laptop", 1, cell).cell_seeds[0]
+    spec: Any = cell_seed.candidates[0] if cell_seed.candidates else cell_seed.evaluation
     return replace(spec, subject=run_key(SUBJECT), **changes)
 
 

@@ -76,7 +76,7 @@ def test_sigterm_saves_a_run_which_then_ends_as_if_undisturbed(
 ) -> None:
     checkout = Checkout(tmp_path / "checkout", epochs=UPDATES // 10, cells={"byol": {}}, pause_s=0.2)
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
-    spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
+    spec = expand_table("5b", "laptop", seeds=1).cell_seeds[0].encoder
     runs = RunsFolder(checkout.home / "runs")
     key = run_key(spec)
     command = checkout.command("run", "table5b", "--seeds", "1", "--debug", HARNESS_DATA=str(data))

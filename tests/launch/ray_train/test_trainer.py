@@ -57,10 +57,10 @@ def test_two_workers_make_the_same_updates_as_one(
     tmp_path: Path,
 ) -> None:
     key = run_key(photos)
-    replicate = replace(
-        two_cells.replicates[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
+    cell_seed = replace(
+        two_cells.cell_seeds[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
     )
-    plan = planned(replace(two_cells, cells=(replicate.cell,), replicates=(replicate,)))
+    plan = planned(replace(two_cells, cells=(cell_seed.cell,), cell_seeds=(cell_seed,)))
     said = list[str]()
     outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", devices=2), said.append)
     assert set(outcome.statuses.values()) == {"done"}, said

@@ -117,10 +117,10 @@ def test_broken_probes_that_train_together_move_a_job_only_once(
     planned: Callable[..., Plan], runs: RunsFolder, one_node_job: Path, has_failed_before: bool, moves: bool
 ) -> None:
     table = expand_table("7", "laptop", seeds=1).with_cells(["r50x1_plain", "r50x1_aug", "r50x1_reg", "r50x1_aug_reg"])
-    for replicate in table.replicates:
-        write_run(runs, replicate.encoder)
+    for cell_seed in table.cell_seeds:
+        write_run(runs, cell_seed.encoder)
         if has_failed_before:
-            write_run(runs, replicate.evaluation, "failed")
+            write_run(runs, cell_seed.evaluation, "failed")
     plan = planned(table)
     resources = {run.key: Resources(workers=1, cpus=1, gpu=1.0) for run in plan.missing}
     setup = TrialSetup(RunContext(runs="", data="", commit=""), one_node_job.parent, {})

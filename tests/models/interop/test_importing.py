@@ -126,8 +126,8 @@ def test_a_table_cell_names_an_import(
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
     table_spec = expand_table("theirs", "laptop", cell="theirs")
-    assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in table_spec.replicates] == [(key, 0, 0), (key, 1, 1)]
-    assert list(table_spec.runs()) == [m.evaluation_key for m in table_spec.replicates], (
+    assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in table_spec.cell_seeds] == [(key, 0, 0), (key, 1, 1)]
+    assert list(table_spec.runs()) == [m.evaluation_key for m in table_spec.cell_seeds], (
         "the imported encoder must not be trained"
     )
     plan = make_plan([table_spec], runs, MachineSpeeds(find_machine("cpu", "here")))

@@ -115,7 +115,7 @@ def test_a_search_shows_stopped_trials_without_a_score_and_marks_diverged_ones(
 ) -> None:
     declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,1.0,3.0", "--stop-early"])
     finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
-    trainings = {one.cell: one.encoder for one in expand_table("mine", "laptop").replicates}
+    trainings = {one.cell: one.encoder for one in expand_table("mine", "laptop").cell_seeds}
     write(trainings["base_lr1.0"], "stopped")
     write(trainings["base_lr3.0"], "diverged")
     (panel,) = draw(drawn).axes

@@ -42,9 +42,9 @@ def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.Mon
 
 def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder, write: Callable[..., Record]) -> None:
     table_spec = expand_table("5b", "laptop", seeds=2, cell="byol")
-    for replicate in table_spec.replicates:
-        packages = [f"einops==0.{replicate.seed}", f"numpy=={version('numpy')}"]
-        write(replicate.encoder, "done", environment={"packages": packages})
+    for cell_seed in table_spec.cell_seeds:
+        packages = [f"einops==0.{cell_seed.seed}", f"numpy=={version('numpy')}"]
+        write(cell_seed.encoder, "done", environment={"packages": packages})
     collected = Results(runs)
     lines = note_lines(build_table(table().layout, table_spec, collected))
     assert any(mentions(line, "einops", "0.0", "0.1", "BYOL") for line in lines)
@@ -151,11 +151,11 @@ def test_the_warning_about_a_grid_names_the_chosen_value(
     table: Build, runs: RunsFolder, write: Callable[..., Record]
 ) -> None:
     table_spec = expand_table("5b", "laptop", seeds=1, cell="byol")
-    (replicate,) = table_spec.replicates
-    write(replicate.encoder, "done")
+    (cell_seed,) = table_spec.cell_seeds
+    write(cell_seed.encoder, "done")
     scores = {"linear_imagenet.top1": 90.0}
     selection = {"chosen": "learning_rate=100.0"}
-    write(replicate.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
+    write(cell_seed.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
     built = build_table(table().layout, table_spec, Results(runs))
     assert any(mentions(line, "BYOL", "learning_rate=100.0") for line in list_warnings(built))
 

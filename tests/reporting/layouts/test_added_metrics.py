@@ -41,7 +41,7 @@ def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
     declare(["run", write_experiment(SWEEP)])
     table_spec = expand_named("mine")
     finish(write, "mine", dict.fromkeys(table_spec.cells, 50.0))
-    newer, older = [one for one in table_spec.replicates if one.pretraining]
+    newer, older = [one for one in table_spec.cell_seeds if one.pretraining]
     for step in range(1, 8):
         runs.metric_log(newer.encoder_key).append(10 * step - 5, {NORM: 1000.0}, is_brief=True)
         runs.metric_log(newer.encoder_key).append(10 * step, {STEPS: 10.0 * step, NORM: step, "pretrain.tau": math.nan})
@@ -85,7 +85,7 @@ def test_only_a_custom_method_can_log_an_undeclared_metric() -> None:
 
 def test_divergence_changes_only_the_metrics_of_the_run_that_diverged(write: Callable[..., Record]) -> None:
     declare(["run", write_experiment(SWEEP + "test: all\n")])
-    healthy, diverged = [one for one in expand_named("mine").replicates if one.pretraining]
+    healthy, diverged = [one for one in expand_named("mine").cell_seeds if one.pretraining]
     write(healthy.encoder, "done", results={"pretrain.loss": 0.125})
     write(healthy.evaluation, "diverged")
     write(diverged.encoder, "diverged")

@@ -50,7 +50,7 @@ def test_methods_are_shown_beside_their_baselines(write: Callable[..., Record], 
     declare([*SWEEP, "--method", "simclr_r50_300ep"])
     finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
-    evaluation = expand_table("mine", "laptop").replicates[0].evaluation_config
+    evaluation = expand_table("mine", "laptop").cell_seeds[0].evaluation_config
     assert mentions(caption, "BYOL", "SimCLR", "resnet_tiny", 16, 40, "digits", evaluation.title)
     _, validation, test = rows[0]
     assert validation == VALIDATION_TITLE

@@ -41,10 +41,10 @@ def test_table_5b_has_the_rows_and_numbers_of_the_paper() -> None:
 def test_the_labels_of_a_row_match_its_objective() -> None:
     layout = read_table_layout("5b")
     rows = {row["cell"]: row for row in layout.rows}
-    for replicate in expand_table("5b", "imagenet", 1).replicates:
-        assert isinstance(replicate.encoder, PretrainSpec)
-        objective = replicate.encoder.objective
-        row = rows[replicate.cell]
+    for cell_seed in expand_table("5b", "imagenet", 1).cell_seeds:
+        assert isinstance(cell_seed.encoder, PretrainSpec)
+        objective = cell_seed.encoder.objective
+        row = rows[cell_seed.cell]
         assert (objective.predictor, objective.target == "ema", objective.beta) == (
             row["predictor"],
             row["target"],

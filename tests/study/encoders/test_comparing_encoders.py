@@ -46,12 +46,12 @@ def test_imported_encoders_are_compared(
     declare(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--test", "all", "--name", "theirs"])
     table_spec = expand_table("theirs", "laptop")
     assert table_spec.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
-    assert all(isinstance(replicate.encoder, ImportedEncoderSpec) for replicate in table_spec.replicates)
+    assert all(isinstance(cell_seed.encoder, ImportedEncoderSpec) for cell_seed in table_spec.cell_seeds)
     assert len(table_spec.runs()) == 4
     runs = read_site().runs
-    for score, replicate in enumerate(table_spec.replicates):
-        record = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
-        runs.write(replace(record, key=replicate.evaluation_key))
+    for score, cell_seed in enumerate(table_spec.cell_seeds):
+        record = write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
+        runs.write(replace(record, key=cell_seed.evaluation_key))
     capfd.readouterr()
     assert main(["report", "theirs"]) == 0
     said = capfd.readouterr().out
@@ -77,9 +77,9 @@ def test_released_encoders_are_shown_with_their_published_results(
     ]
     declare(["evaluate", *files, "--name", "released"])
     runs = read_site().runs
-    replicate = expand_table("released", "laptop").replicates[0]
+    cell_seed = expand_table("released", "laptop").cell_seeds[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
+    ours = execute_run(write_spec(runs, cell_seed.evaluation), context).results["linear_imagenet.top1"]
     report = Study("released").report()
     table = report.tables["released"]
     assert "74.3" in str(report)
@@ -88,9 +88,9 @@ def test_released_encoders_are_shown_with_their_published_results(
         assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
     rows = pd.read_csv(saved_file("released").parent / "laptop" / "released.details.csv").set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]
-    assert replicate.cell == "pretrain_res50x1"
-    assert tested["paper"].dropna().to_dict() == {replicate.cell: 74.3}
-    assert tested["ours"][replicate.cell] == pytest.approx(ours)
+    assert cell_seed.cell == "pretrain_res50x1"
+    assert tested["paper"].dropna().to_dict() == {cell_seed.cell: 74.3}
+    assert tested["ours"][cell_seed.cell] == pytest.approx(ours)
 
     for number, changed in enumerate((["--set", "evaluate.epochs=3"], ["--evaluate", "knn_imagenet"])):
         declare(["evaluate", files[0], *changed, "--name", f"changed{number}"])
@@ -113,7 +113,7 @@ def test_the_example_puts_the_released_ablations_beside_the_paper(
     resolved = Study(CHECKOUT / "examples" / "released_ablations.yaml", profile="imagenet").resolved
     paper = resolved.layouts["released-ablations"].paper
     assert {cell.removeprefix("res50x1_"): one["linear_imagenet.top1"].mean for cell, one in paper.items()} == printed
-    assert not any(replicate.pretraining for replicate in resolved.table_specs[0].replicates)
+    assert not any(cell_seed.pretraining for cell_seed in resolved.table_specs[0].cell_seeds)
 
 
 def test_a_missing_file_is_reported_before_any_download(

@@ -122,7 +122,7 @@ def test_saved_and_exported_experiments_keep_their_keys(module: str) -> None:
     Path("editable").mkdir()
     Path("editable/later.py").touch()
     saved = expand_table("saved", "laptop")
-    assert {one.pretraining.objective.method.sha256 for one in saved.replicates if one.pretraining} == {sha256}
+    assert {one.pretraining.objective.method.sha256 for one in saved.cell_seeds if one.pretraining} == {sha256}
     results = Results(read_site().runs)
     write_results_file(Path("results.json"), results, (), "c", pack_definitions([saved.name]))
     assert {run.key for run in Study("saved", source=Path("results.json")).plan().todo} == set(saved.runs())

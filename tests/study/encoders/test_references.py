@@ -36,12 +36,12 @@ from tests.support.tiers import soak_except
 
 
 def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, write: Callable[..., Record]) -> None:
-    replicates = expand_table("5b", "laptop", cell="byol").replicates
-    keys = [write(replicate.encoder, "done").key for replicate in replicates]
+    cell_seeds = expand_table("5b", "laptop", cell="byol").cell_seeds
+    keys = [write(cell_seed.encoder, "done").key for cell_seed in cell_seeds]
     assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
     assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
     for seed in (4, 10**9):
-        assert [replicate.seed for replicate in resolve_cell(f"5b:byol:{seed}", "laptop").replicates] == [seed], (
+        assert [cell_seed.seed for cell_seed in resolve_cell(f"5b:byol:{seed}", "laptop").cell_seeds] == [seed], (
             "seeds beyond the declared ones must be found"
         )
     for key in keys:
@@ -61,8 +61,8 @@ def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, wri
 def test_an_address_without_a_single_run_is_refused(
     runs: RunsFolder, write: Callable[..., Record], address: str, names: list[object]
 ) -> None:
-    for replicate in expand_table("5b", "laptop", seeds=2, cell="byol").replicates:
-        write(replicate.encoder, "done")
+    for cell_seed in expand_table("5b", "laptop", seeds=2, cell="byol").cell_seeds:
+        write(cell_seed.encoder, "done")
     with raises_naming(ConfigError, *names):
         resolve_run_key(address, "laptop", runs)
 
@@ -184,7 +184,7 @@ def test_two_files_with_one_name_get_a_row_each() -> None:
     declare(["evaluate", *files, "--label", f"{files[2]}=Mine", "--name", "three"])
     table_spec = expand_table("three", "laptop")
     assert [table_spec.row_names[cell] for cell in table_spec.cells] == [*files[:2], "Mine"]
-    assert len({replicate.encoder_key for replicate in table_spec.replicates}) == 3
+    assert len({cell_seed.encoder_key for cell_seed in table_spec.cell_seeds}) == 3
     assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
 
 
@@ -217,7 +217,7 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert main(["import", "model", "--as", "model"]) == 2
     assert mentions(capsys.readouterr().err, "--as model")
     declare(["sweep", "saved"])
-    assert [replicate.encoder_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
+    assert [cell_seed.encoder_key for cell_seed in expand_table("saved", "laptop").cell_seeds] == [old.key]
 
 
 @pytest.mark.slow
@@ -226,10 +226,10 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
     model = write_timm_folder(Path("study/model"), "resnet")
     Path("study/experiment.yaml").write_text("name: study\nencoders: [model]\nlabels: {model: Tiny}\n")
     declare(["sweep", "study/experiment.yaml"])
-    (replicate,) = expand_table("study", "laptop").replicates
-    assert replicate.encoder_key == resolve_encoder("study/model", "laptop").key
-    assert expand_table("study", "laptop").row_names[replicate.cell] == "Tiny"
-    assert resolve_encoder("study:" + replicate.cell, "laptop").key == replicate.encoder_key
+    (cell_seed,) = expand_table("study", "laptop").cell_seeds
+    assert cell_seed.encoder_key == resolve_encoder("study/model", "laptop").key
+    assert expand_table("study", "laptop").row_names[cell_seed.cell] == "Tiny"
+    assert resolve_encoder("study:" + cell_seed.cell, "laptop").key == cell_seed.encoder_key
     assert main(["export", "study/model", "--out", "out.safetensors"]) == 0
     assert torch.equal(load_file("out.safetensors")["conv1.weight"], model.state_dict()["conv1.weight"])
 
@@ -239,11 +239,11 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
 def test_a_cell_and_a_sweep_of_ours_can_be_imported(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
-    replicate = expand_table("own", "laptop").replicates[0]
+    cell_seed = expand_table("own", "laptop").cell_seeds[0]
     runs = read_site().runs
-    trained = ResNet(*replicate.encoder.architecture).eval()
-    save_encoder(runs.attempt_folder(write_spec(runs, replicate.encoder)) / "encoder.safetensors", trained)
-    assert main(["import", "own", "--as", "whole"]) == main(["import", f"own:{replicate.cell}", "--as", "cell"]) == 0
+    trained = ResNet(*cell_seed.encoder.architecture).eval()
+    save_encoder(runs.attempt_folder(write_spec(runs, cell_seed.encoder)) / "encoder.safetensors", trained)
+    assert main(["import", "own", "--as", "whole"]) == main(["import", f"own:{cell_seed.cell}", "--as", "cell"]) == 0
     named = resolve_encoder("whole", "laptop")
     assert (named.key, named.image_size) == (resolve_encoder("cell", "laptop").key, 24)
     assert named.name in experiment_file_names("imported")

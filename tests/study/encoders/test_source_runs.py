@@ -24,13 +24,13 @@ def test_a_run_whose_training_images_have_changed_is_not_used(
 ) -> None:
     monkeypatch.setenv("HARNESS_DATA", str(data))
     keys = []
-    for replicate in expand_table("5b", "laptop", seeds=2, cell="byol").replicates:
-        assert isinstance(replicate.encoder, PretrainSpec)
-        inputs = read_inputs(RunsFolder(runs.path, data), replicate.encoder)
-        if replicate.seed == 1:
+    for cell_seed in expand_table("5b", "laptop", seeds=2, cell="byol").cell_seeds:
+        assert isinstance(cell_seed.encoder, PretrainSpec)
+        inputs = read_inputs(RunsFolder(runs.path, data), cell_seed.encoder)
+        if cell_seed.seed == 1:
             inputs = dict.fromkeys(inputs, "other images")
-        keys.append(write_spec(runs, replicate.encoder))
-        write(replicate.encoder, "done", inputs=inputs)
+        keys.append(write_spec(runs, cell_seed.encoder))
+        write(cell_seed.encoder, "done", inputs=inputs)
 
     name = refer_to_run("table5b:byol", "laptop", every_seed=True)
     assert read_description(name).runs == {0: keys[0]}
@@ -39,13 +39,13 @@ def test_a_run_whose_training_images_have_changed_is_not_used(
 
 
 def test_seeds_that_repeat_only_the_evaluation_count_as_one_encoder() -> None:
-    replicates = expand_table("4a", "laptop", cell="byol_segmentation").replicates
-    assert len(replicates) == 5
+    cell_seeds = expand_table("4a", "laptop", cell="byol_segmentation").cell_seeds
+    assert len(cell_seeds) == 5
     keys, _ = list_named_runs("table4a:byol_segmentation", "laptop")
-    assert keys == {0: replicates[0].encoder_key}
+    assert keys == {0: cell_seeds[0].encoder_key}
 
 
 def test_seeds_that_repeat_the_pretraining_each_have_an_encoder() -> None:
-    replicates = expand_table("5b", "laptop", cell="byol").replicates
+    cell_seeds = expand_table("5b", "laptop", cell="byol").cell_seeds
     keys, _ = list_named_runs("table5b:byol", "laptop")
-    assert keys == {replicate.seed: replicate.encoder_key for replicate in replicates}
+    assert keys == {cell_seed.seed: cell_seed.encoder_key for cell_seed in cell_seeds}

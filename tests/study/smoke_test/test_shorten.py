@@ -22,7 +22,7 @@ from tests.support.tiers import soak_except
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     whole = expand_table(table, profile, seeds=1)
     (short,) = shorten_for_smoke_test([whole])
-    assert [replicate.cell for replicate in short.replicates] == [replicate.cell for replicate in whole.replicates]
+    assert [cell_seed.cell for cell_seed in short.cell_seeds] == [cell_seed.cell for cell_seed in whole.cell_seeds]
     assert 0 < len(short.runs()) <= len(whole.runs())
     assert not short.runs().keys() & whole.runs().keys()
     for key, spec in short.runs().items():
@@ -49,9 +49,9 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 @pytest.mark.parametrize("field", ["batch_size", "learning_rates"])
 def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None:
     whole = expand_table("5b", "imagenet", seeds=1, cell="byol")
-    (replicate,) = whole.replicates
-    assert isinstance(replicate.evaluation, LinearSpec)
-    other = replace(replicate.evaluation, **{field: {"batch_size": 2048, "learning_rates": (0.1, 0.2)}[field]})
-    both = replace(whole, replicates=(replicate, replace(replicate, cell="other", evaluation=other)))
+    (cell_seed,) = whole.cell_seeds
+    assert isinstance(cell_seed.evaluation, LinearSpec)
+    other = replace(cell_seed.evaluation, **{field: {"batch_size": 2048, "learning_rates": (0.1, 0.2)}[field]})
+    both = replace(whole, cell_seeds=(cell_seed, replace(cell_seed, cell="other", evaluation=other)))
     (short,) = shorten_for_smoke_test([both])
-    assert len({one.evaluation_key for one in short.replicates}) == 2
+    assert len({one.evaluation_key for one in short.cell_seeds}) == 2

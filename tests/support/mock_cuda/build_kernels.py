@@ -89,7 +89,7 @@ def main() -> None:
     torch._inductor.config.fx_graph_cache = False
     torch._functorch.config.enable_autograd_cache = False
     dist.init_process_group("fake", rank=0, world_size=PROCESSES, store=FakeStore())
-    spec = expand_table("5b", "imagenet", 1, "byol").replicates[0].encoder
+    spec = expand_table("5b", "imagenet", 1, "byol").cell_seeds[0].encoder
     prepare_device(spec.precision, GPU)
     ENCODERS["resnet50"] = replace(ENCODERS["resnet50"], depths=(1,))  # each further shape of a block takes as long
     state = initial_state(spec, GPU, spec.images)

@@ -22,7 +22,7 @@ from queue import Empty
 from typing import Any
 
 from harness.config.expansion.expand import expand_table
-from harness.config.expansion.table_spec import CellReplicate, TableSpec
+from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.tracking.mlflow.client import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError
@@ -65,8 +65,8 @@ class Writer:
         if self._made == len(own):
             self.send(own[-1:])
             return
-        replicate = own[self._made]
-        key = replicate.encoder_key
+        cell_seed = own[self._made]
+        key = cell_seed.encoder_key
         record = Record(
             key=key,
             kind="pretrain",
@@ -87,14 +87,14 @@ class Writer:
             if done == RESUMED and self._made % 2:
                 step -= POINTS // 2
                 spool.drop_after(step)
-            self.send([replicate, *self._list_begun(self._number ^ 1)[-1:]])
+            self.send([cell_seed, *self._list_begun(self._number ^ 1)[-1:]])
             if over.is_set():
                 break
         self._runs.write(record.with_end("done", time.time(), results={"pretrain.loss": step / 7}))
 
-    def send(self, replicates: list[CellReplicate]) -> bool:
+    def send(self, cell_seeds: list[CellSeed]) -> bool:
         try:
-            self._mlflow.send_rows(self._table, replace(self._table, replicates=tuple(replicates)), self._runs, print)
+            self._mlflow.send_rows(self._table, replace(self._table, cell_seeds=tuple(cell_seeds)), self._runs, print)
         except TrackingError:
             self._counts.refused[self._number] += 1
             time.sleep(0.2)
@@ -109,10 +109,10 @@ class Writer:
             assert time.monotonic() < ends, "the store has not come back in time"
         return int(self._counts.refused[self._number])
 
-    def _list_seeds(self, number: int) -> list[CellReplicate]:
-        return list(self._table.replicates[number :: len(self._counts.answered)])
+    def _list_seeds(self, number: int) -> list[CellSeed]:
+        return list(self._table.cell_seeds[number :: len(self._counts.answered)])
 
-    def _list_begun(self, number: int) -> list[CellReplicate]:
+    def _list_begun(self, number: int) -> list[CellSeed]:
         return [one for one in self._list_seeds(number) if self._runs.record_file(one.encoder_key).exists()]
 
 

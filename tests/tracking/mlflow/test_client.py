@@ -95,15 +95,15 @@ def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", "ada")
-    (replicate,) = write_sweep((0.1,), finished=False).replicates
+    (cell_seed,) = write_sweep((0.1,), finished=False).cell_seeds
     train = {"dataset:digits:1:all:raw:train": "aaaa"}
-    write_run(site.runs, replicate.encoder, "running", inputs=train, commit="c1+changes")
+    write_run(site.runs, cell_seed.encoder, "running", inputs=train, commit="c1+changes")
     assert main(SYNC) == 0
     assert find_runs(site)[0].data.tags["encoder_file"] == ""
 
-    write_run(site.runs, replicate.encoder, updates=(), inputs=train, commit="c1+changes")
-    site.runs.encoder_file(replicate.encoder_key).write_bytes(b"weights")
-    write_run(site.runs, replicate.evaluation, inputs=train | {"dataset:digits:1:all:raw:test": "bbbb"}, commit="c2")
+    write_run(site.runs, cell_seed.encoder, updates=(), inputs=train, commit="c1+changes")
+    site.runs.encoder_file(cell_seed.encoder_key).write_bytes(b"weights")
+    write_run(site.runs, cell_seed.evaluation, inputs=train | {"dataset:digits:1:all:raw:test": "bbbb"}, commit="c2")
     assert main(SYNC) == 0
     (row,) = find_runs(site)
     datasets = sorted((one.dataset.name, one.dataset.digest) for one in row.inputs.dataset_inputs)
@@ -115,8 +115,8 @@ def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     assert Path(tags["encoder_file"]).read_bytes() == b"weights"
     (artifact,) = Path(MlflowClient(site.tracking_uri).download_artifacts(row.info.run_id, "")).iterdir()
     config = yaml.safe_load(artifact.read_text())
-    assert parse_spec(config["encoder"]) == replicate.encoder
-    assert config["evaluation"]["epochs"] == replicate.evaluation.epochs
+    assert parse_spec(config["encoder"]) == cell_seed.encoder
+    assert config["evaluation"]["epochs"] == cell_seed.evaluation.epochs
 
 
 @pytest.mark.slow
@@ -134,8 +134,8 @@ def test_results_arrive_although_no_artifact_can_be_stored(site: Site, capsys: p
 @pytest.mark.slow
 def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no_result(site: Site) -> None:
     name = "system/gpu_0_utilization_percentage"
-    (replicate,) = write_sweep((0.1,)).replicates
-    encoder, evaluation = (MetricLog(site.runs.attempt_folder(key) / SYSTEM_METRICS_FILE) for key in replicate.keys)
+    (cell_seed,) = write_sweep((0.1,)).cell_seeds
+    encoder, evaluation = (MetricLog(site.runs.attempt_folder(key) / SYSTEM_METRICS_FILE) for key in cell_seed.keys)
     evaluation.path.write_text("nonsense\n")
     assert main(SYNC) == 0
     assert find_runs(site)[0].data.metrics[VALID_TOP1] == 10.0
@@ -167,10 +167,10 @@ def test_a_row_is_named_by_its_label(
 
 @pytest.mark.soak
 def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    (replicate,) = write_sweep((0.1,), finished=False).replicates
-    write_run(site.runs, replicate.encoder, "running")
+    (cell_seed,) = write_sweep((0.1,), finished=False).cell_seeds
+    write_run(site.runs, cell_seed.encoder, "running")
     assert main(SYNC) == 0
-    site.runs.metric_log(replicate.encoder_key).append(100, {"pretrain.loss": 0.1}, is_brief=True)
+    site.runs.metric_log(cell_seed.encoder_key).append(100, {"pretrain.loss": 0.1}, is_brief=True)
     sent, log_batch = [], MlflowClient.log_batch
 
     def note_batch(client: MlflowClient, run_id: str, **batch: Any) -> None:
@@ -204,9 +204,9 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    (replicate,) = write_sweep((0.1,), finished=False).replicates
-    write_run(site.runs, replicate.encoder, "running", updates=())
-    log = site.runs.metric_log(replicate.encoder_key)
+    (cell_seed,) = write_sweep((0.1,), finished=False).cell_seeds
+    write_run(site.runs, cell_seed.encoder, "running", updates=())
+    log = site.runs.metric_log(cell_seed.encoder_key)
     total = 50 * REPORT_EVERY
     for checkpoint, reached in ((0, 500), (0, 9_000), (4_321, 40_000), (30_000, 200_000), (199_000, total)):
         log_long_training(log, checkpoint, reached)
@@ -232,10 +232,10 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
 @pytest.mark.slow
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
-    replicates = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).replicates
-    for replicate, state in zip(replicates, states, strict=True):
-        write_run(site.runs, replicate.encoder, state)
-    write_run(site.runs, replicates[-1].evaluation)
+    cell_seeds = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).cell_seeds
+    for cell_seed, state in zip(cell_seeds, states, strict=True):
+        write_run(site.runs, cell_seed.encoder, state)
+    write_run(site.runs, cell_seeds[-1].evaluation)
     assert main(SYNC) == 0
     statuses = [row.info.status for row in find_runs(site)]
     assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
@@ -245,7 +245,7 @@ def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
 def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    collapsed, diverged, odd, outdated, _ = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5)).replicates
+    collapsed, diverged, odd, outdated, _ = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5)).cell_seeds
     write_run(site.runs, collapsed.encoder, updates=(), flags={"collapsed": True}, caveats=("long " * 3000,))
     write_run(site.runs, diverged.evaluation, "diverged", updates=())
     write_run(site.runs, odd.evaluation, updates=(), results={VALID_TOP1: math.nan, TOP1: math.inf})
@@ -291,7 +291,7 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
 
 @pytest.mark.slow
 def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_steps(site: Site) -> None:
-    first, _ = write_sweep(finished=False).replicates
+    first, _ = write_sweep(finished=False).cell_seeds
     run_ids = []
 
     def sync() -> None:
@@ -316,8 +316,8 @@ def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_steps(site: Site) ->
 def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     site: Site, calls: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for replicate in write_sweep(finished=False).replicates:
-        write_run(site.runs, replicate.encoder, results={"pretrain.loss": 0.5})
+    for cell_seed in write_sweep(finished=False).cell_seeds:
+        write_run(site.runs, cell_seed.encoder, results={"pretrain.loss": 0.5})
     allowed = iter(range(calls))
     log_batch = MlflowClient.log_batch
 
@@ -338,10 +338,10 @@ def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
 @pytest.mark.slow
 def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
     table_spec = write_sweep((0.1,), finished=False)
-    (replicate,) = table_spec.replicates
-    write_run(site.runs, replicate.encoder)
-    older = read_results(site.runs, replicate.keys, warn=pytest.fail)
-    write_run(site.runs, replicate.evaluation, results={VALID_TOP1: 50.0})
+    (cell_seed,) = table_spec.cell_seeds
+    write_run(site.runs, cell_seed.encoder)
+    older = read_results(site.runs, cell_seed.keys, warn=pytest.fail)
+    write_run(site.runs, cell_seed.evaluation, results={VALID_TOP1: 50.0})
     assert main(SYNC) == 0
     Mlflow(site.tracking_uri, site.home).sync_experiment(table_spec, table_spec, older, pytest.fail)
     assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [50.0]
@@ -350,7 +350,7 @@ def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
 
 @pytest.mark.slow
 def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    first, second = write_sweep().replicates
+    first, second = write_sweep().cell_seeds
     assert main(SYNC) == 0
     site.runs.record_file(first.evaluation_key).write_text("{")
     site.runs.metric_log(second.encoder_key).path.write_text("nonsense\n")
@@ -365,7 +365,7 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
 def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     unreadable = site.runs.metric_log(first.encoder_key).path
     read = MetricLog.read_first_reports
 
@@ -455,7 +455,7 @@ def test_a_full_disk_leaves_no_half_made_database(tmp_path: Path) -> None:
 def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, _ = write_sweep(finished=False).replicates
+    first, _ = write_sweep(finished=False).cell_seeds
     background = BackgroundSync(site, harness.Study("rates").plan().plan, {first.encoder_key})
     read: set[str] = set()
     run_folder = type(site.runs).run_folder
@@ -555,7 +555,7 @@ def test_a_store_cannot_choose_where_artifacts_go(
 
 @pytest.mark.slow
 def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     images = "dataset:cifar10:1:official:32:test"
     write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 99.0}, inputs={images: "old"})
     assert main(SYNC) == 0
@@ -570,8 +570,8 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
 
 @pytest.mark.slow
 def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> None:
-    for replicate in write_sweep(finished=False).replicates:
-        write_run(site.runs, replicate.encoder, results={"pretrain.top1": 70.0, "pretrain.loss": 0.25})
+    for cell_seed in write_sweep(finished=False).cell_seeds:
+        write_run(site.runs, cell_seed.encoder, results={"pretrain.top1": 70.0, "pretrain.loss": 0.25})
     assert main(SYNC) == 0
     sent = set().union(*(row.data.metrics for row in find_runs(site)))
     assert {name for name in sent if name.startswith("final.")} == {"final.loss"}
@@ -587,7 +587,7 @@ def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monke
 
     def score(top1: float) -> None:
         inputs = {f"{name}:train": "same", "scored": digests[f"{name}:test"]}
-        write_run(site.runs, table_spec.replicates[0].encoder, results={"pretrain.top1": top1}, inputs=inputs)
+        write_run(site.runs, table_spec.cell_seeds[0].encoder, results={"pretrain.top1": top1}, inputs=inputs)
 
     def sync_and_read() -> list[float | None]:
         assert main(SYNC) == 0
@@ -634,7 +634,7 @@ def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monk
 
 @pytest.mark.slow
 def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    refused, renamed, _ = write_sweep((0.1, 0.2, 0.3)).replicates
+    refused, renamed, _ = write_sweep((0.1, 0.2, 0.3)).cell_seeds
     site.runs.metric_log(refused.encoder_key).append(4, {"pretrain.a//b": 1.0})
     site.runs.metric_log(renamed.encoder_key).append(4, {"pretrain.acc@1": 2.0})
     write_run(site.runs, renamed.encoder, updates=(), results={"pretrain.acc@1": 3.0})

@@ -17,7 +17,7 @@ from mlflow.entities import Run, ViewType
 
 import harness
 from harness.cli import main
-from harness.config.expansion.table_spec import CellReplicate
+from harness.config.expansion.table_spec import CellSeed
 from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.mlflow_sync import BackgroundSync
@@ -63,10 +63,10 @@ def read_scores(source: str | None = None) -> list[float]:
     return sorted(harness.results("rates", source=source).query("metric == @VALID_TOP1")["value"].dropna())
 
 
-def repeat_evaluation(replicate: CellReplicate, score: float) -> None:
+def repeat_evaluation(cell_seed: CellSeed, score: float) -> None:
     runs = read_site().runs
-    shutil.rmtree(runs.run_folder(replicate.evaluation_key), ignore_errors=True)
-    write_run(runs, replicate.evaluation, results={VALID_TOP1: score}, started_unix_s=1_500.0)
+    shutil.rmtree(runs.run_folder(cell_seed.evaluation_key), ignore_errors=True)
+    write_run(runs, cell_seed.evaluation, results={VALID_TOP1: score}, started_unix_s=1_500.0)
 
 
 def test_a_row_gets_the_new_name_of_a_renamed_setting(store: str) -> None:
@@ -99,13 +99,13 @@ def test_a_redefined_sweep_keeps_its_earlier_rows_out_of_sight(store: str) -> No
 @pytest.mark.soak
 def test_a_queued_sweep_arrives_although_its_name_has_a_new_meaning(store: str) -> None:
     sweep = write_sweep((0.1, 0.2))
-    untrained = harness.Study("rates", cell="untrained").resolved.requested[0].replicates[0]
+    untrained = harness.Study("rates", cell="untrained").resolved.requested[0].cell_seeds[0]
     write_run(read_site().runs, untrained.evaluation)
     job = write_job(harness.Study("rates").resolved, read_site().home)
     write_sweep((0.3,))
     assert main(["run", "--frozen-config", str(job)]) == 0
     assert {row.data.params["evaluation_key"] for row in list_rows(store)} > {
-        one.evaluation_key for one in sweep.replicates
+        one.evaluation_key for one in sweep.cell_seeds
     }
     assert main(REPORT) == 0
     assert list_scores(list_rows(store)) == [10, 20, 30]
@@ -131,7 +131,7 @@ def test_rows_keep_their_ids_and_notes_whatever_a_report_shows(store: str) -> No
 
 
 def test_a_repeated_result_gets_a_new_row_beside_the_cleaned_one(store: str) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
     assert main(["clean", f"rates:{first.cell}", "--yes"]) == 0
     assert list_shown_scores(store) == read_scores(store) == [20]
@@ -147,7 +147,7 @@ def test_a_repeated_run_hides_its_old_row_in_other_experiments(is_live: bool, st
     assert main(REPORT) == 0
     declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.3", "--name", "other"])
     other = harness.Study("other")
-    shared = next(one for one in other.resolved.table_specs[0].replicates if one.pretraining)
+    shared = next(one for one in other.resolved.table_specs[0].cell_seeds if one.pretraining)
     shutil.rmtree(other.site.runs.run_folder(shared.evaluation_key))
     background = BackgroundSync(other.site, other.plan().plan, {shared.evaluation_key})
     repeat_evaluation(shared, 97.4)
@@ -163,7 +163,7 @@ def test_a_repeated_run_hides_its_old_row_in_other_experiments(is_live: bool, st
 
 @pytest.mark.soak
 def test_a_retired_row_returns_with_its_id(store: str) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
     ids = {row.info.run_id for row in list_rows(store)}
     assert main(["clean", "--retire", first.encoder_key, "--reason", "a faulty GPU"]) == 0
@@ -177,7 +177,7 @@ def test_a_retired_row_returns_with_its_id(store: str) -> None:
 def test_a_result_that_was_cleaned_during_an_outage_does_not_come_back(
     store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
     with monkeypatch.context() as patch:
         patch.setenv("MLFLOW_TRACKING_URI", "nonsense://somewhere")
@@ -211,7 +211,7 @@ def test_the_newest_definition_is_read_whichever_folder_has_reported_last(
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout / "older"))
     write_sweep((0.1, 0.2))
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout / "newer"))
-    repeat_evaluation(write_sweep((0.2, 0.3)).replicates[0], 97.4)
+    repeat_evaluation(write_sweep((0.2, 0.3)).cell_seeds[0], 97.4)
     for home in ("newer", "older", "newer", "older"):
         monkeypatch.setenv("HARNESS_HOME", str(own_checkout / home))
         assert main(REPORT) == 0
@@ -230,7 +230,7 @@ def test_copying_an_old_folder_does_not_make_it_the_newest(
     write_sweep()
     if change == "run of version 0.4":
         (site.experiments / "rates" / "saved.json").unlink(missing_ok=True)
-    first = next(one for one in harness.Study(name).resolved.table_specs[0].replicates if one.pretraining)
+    first = next(one for one in harness.Study(name).resolved.table_specs[0].cell_seeds if one.pretraining)
     write_run(site.runs, first.encoder, updates=())
     write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 2.4})
     old = shutil.copytree(site.home, own_checkout / "old")
@@ -251,7 +251,7 @@ def test_copying_an_old_folder_does_not_make_it_the_newest(
 
 @pytest.mark.soak
 def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
     client = MlflowClient(store)
     client.rename_experiment(client.get_experiment_by_name("rates (laptop)").experiment_id, "first try")
@@ -269,8 +269,8 @@ def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
     monkeypatch.delenv("HARNESS_DATA", raising=False)
     write_jpeg_digits(Path("birds"), most_per_split=150)
     declare(["run", "byol_r50_300ep", *SHORT, "--data", "./birds", "--name", "mine"])
-    for replicate in harness.Study("mine").resolved.table_specs[0].replicates:
-        write_run(read_site().runs, replicate.evaluation, results={replicate.test_metric: 50.0})
+    for cell_seed in harness.Study("mine").resolved.table_specs[0].cell_seeds:
+        write_run(read_site().runs, cell_seed.evaluation, results={cell_seed.test_metric: 50.0})
     legend = harness.Study("mine").report().tables["mine"].layout.legend
     assert "150" in str(legend)
 
@@ -283,7 +283,7 @@ def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
 
 
 def test_a_locked_store_holds_up_no_table(store: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
     repeat_evaluation(first, 97.4)
     monkeypatch.setattr("harness.study.mlflow_sync.REPORT_WAITING_S", 0.0)
@@ -296,7 +296,7 @@ def test_a_locked_store_holds_up_no_table(store: str, monkeypatch: pytest.Monkey
 
 
 def test_a_failing_read_of_the_index_holds_up_no_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    first, _ = write_sweep().replicates
+    first, _ = write_sweep().cell_seeds
     monkeypatch.setattr(
         "harness.study.mlflow_sync.read_index", Mock(side_effect=OSError(errno.EIO, "Input/output error"))
     )

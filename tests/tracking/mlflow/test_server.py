@@ -31,14 +31,14 @@ def test_a_server_that_dies_returns_and_loses_its_data(
 ) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_URI", server.uri)
     runs = RunsFolder(own_checkout / "home" / "runs")
-    (first, *others) = write_sweep(finished=False).replicates
+    (first, *others) = write_sweep(finished=False).cell_seeds
     write_run(runs, first.encoder, "running", updates=range(10))
     assert main(["report", "rates"]) == 0
 
     server.kill()
     write_run(runs, first.encoder, updates=range(10, 20))
-    for replicate in others:
-        write_run(runs, replicate.encoder)
+    for cell_seed in others:
+        write_run(runs, cell_seed.encoder)
     assert main(["mlflow", "sync"]) == 2
 
     for loses_data in (False, True):
