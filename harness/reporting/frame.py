@@ -247,7 +247,7 @@ def list_hidden_cells(table_spec: TableSpec, frame: pd.DataFrame) -> set[str]:
         return set()
     scores = score_cells(table_spec, frame)
     hidden = set()
-    for cells in table_spec.group_rivals():
+    for cells in table_spec.group_competing_cells():
         hidden.update(cells)
         if scores.keys() >= set(cells):
             hidden.remove(max(cells, key=scores.__getitem__))

@@ -27,13 +27,13 @@ def require_validation_scores(table_spec: TableSpec, cells: Collection[str], cho
         raise table_spec.experiment.error("evaluate", f"{problem}; {remedy}")
 
 
-def list_rivals(table_spec: TableSpec) -> dict[str, list[str]]:
+def list_competing_cells(table_spec: TableSpec) -> dict[str, list[str]]:
     """Return the cells that compete in each swept row (keyed by row id) and overall (`best`)."""
-    rivals = {table_spec.declared[cells[0]].row: cells for cells in table_spec.group_cells_by_row()}
-    rivals[BEST_CELL] = [
+    competing = {table_spec.declared[cells[0]].row: cells for cells in table_spec.group_cells_by_row()}
+    competing[BEST_CELL] = [
         cell for cell in table_spec.cells if not (is_before_training(cell) or table_spec.declared[cell].repeats)
     ]
-    return rivals
+    return competing
 
 
 def read_scores(table_spec: TableSpec, results: Results) -> dict[str, float]:
@@ -47,7 +47,7 @@ def find_winners(table_spec: TableSpec, scores: Mapping[str, float]) -> dict[str
     Ties go to the first cell.
     """
     winners = {}
-    for name, cells in list_rivals(table_spec).items():
+    for name, cells in list_competing_cells(table_spec).items():
         if cells and scores.keys() >= set(cells):
             winners[name] = max(cells, key=scores.__getitem__)
     return winners

@@ -266,16 +266,16 @@ class TableSpec:
         return [cells for (run, *_), cells in groups.items() if run in runs_with_snapshots and len(cells) > 1]
 
     @property
-    def has_rivals(self) -> bool:
+    def has_competing_cells(self) -> bool:
         """Return whether some cells compete on the validation split: the values of a grid, or snapshots of a run."""
         return bool(self.experiment.varied or self.snapshot_groups)
 
     @property
     def shows_all_test_results(self) -> bool:
         test = self.experiment.display.test
-        return test == "all" or (test != "none" and not self.has_rivals)
+        return test == "all" or (test != "none" and not self.has_competing_cells)
 
-    def group_rivals(self) -> list[list[str]]:
+    def group_competing_cells(self) -> list[list[str]]:
         """Return the groups of cells in which only the cell with the best validation score shows its test result."""
         snapshots = set().union(*self.snapshot_groups)
         return [*self.snapshot_groups, *(cells for cells in self.group_cells_by_row() if snapshots.isdisjoint(cells))]

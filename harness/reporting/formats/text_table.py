@@ -362,10 +362,10 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
         for place, difference in table.differences.items():
             if difference.is_significant:
                 best.add((*place, "ours difference"))
-    for metric, rivals in _group_rivals(table):
-        published = {number.cell: number.paper.mean for number in rivals if number.paper}
+    for metric, compared in _group_compared_numbers(table):
+        published = {number.cell: number.paper.mean for number in compared if number.paper}
         best.update((cell, metric, "paper") for cell in _find_best_cells(published, metric))
-        measured = [number for number in rivals if number.status != "quoted"]
+        measured = [number for number in compared if number.status != "quoted"]
         ours = {number.cell: number.ours for number in measured if number.ours is not None and not number.lacks_seeds}
         if all(number.cell in ours for number in measured):
             values = ours | published if table.in_papers_shape else ours
@@ -373,12 +373,12 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     return best
 
 
-def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
+def _group_compared_numbers(table: Table) -> list[tuple[str, list[CellNumber]]]:
     """Return the groups of numbers within which the best is bold, skipping columns that only quote other work."""
     rule = table.layout.bold
     if not rule.best:
         return []
-    rivals = defaultdict[tuple[str, str, object], list[CellNumber]](list)
+    groups = defaultdict[tuple[str, str, object], list[CellNumber]](list)
     for column in table.layout.number_columns():
         numbers = _list_numbers(table, column)
         only_quotes = all(number.status == "quoted" for number in numbers if number)
@@ -387,8 +387,8 @@ def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
         group = "" if rule.across_groups else column.group
         for row, number in zip(table.rows, numbers, strict=True):
             if number:
-                rivals[column.metric, group, row.get(rule.within or "")].append(number)
-    return [(metric, numbers) for (metric, _, _), numbers in rivals.items()]
+                groups[column.metric, group, row.get(rule.within or "")].append(number)
+    return [(metric, numbers) for (metric, _, _), numbers in groups.items()]
 
 
 def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:

@@ -45,7 +45,7 @@ from harness.reporting.layouts.table_layout import (
     cells_by_group,
     read_table_layout,
 )
-from harness.reporting.winners import describe_edges, find_winners, list_rivals, require_validation_scores
+from harness.reporting.winners import describe_edges, find_winners, list_competing_cells, require_validation_scores
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import ONLINE_TOP1, is_test_metric
 from harness.specs.pretraining import PretrainSpec
@@ -86,7 +86,7 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
     experiment = table_spec.experiment
     if experiment.display.matrix and not _find_matrix_axis(table_spec):
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
-    _check_rivals_can_compete(table_spec)
+    _check_cells_can_compete(table_spec)
     layout = adapt_papers_layout(table_spec) or _derive_layout(add_paper_names(table_spec))
     layout = add_metrics(layout, table_spec)
     _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, table_spec))
@@ -213,16 +213,17 @@ def _describe_varied_probes(table_spec: TableSpec) -> Iterator[str]:
         yield f"The untrained encoder uses only the default {_join_titles(table_spec.experiment, varied)}."
 
 
-def _check_rivals_can_compete(table_spec: TableSpec) -> None:
+def _check_cells_can_compete(table_spec: TableSpec) -> None:
     """Raise ConfigError if the experiment would choose among cells that have no validation score."""
     experiment = table_spec.experiment
-    rivals = set().union(*table_spec.group_rivals())
+    competing = set().union(*table_spec.group_competing_cells())
     if _shows_trials(experiment):
-        require_validation_scores(table_spec, rivals, "the best trial", "use another evaluation")
+        require_validation_scores(table_spec, competing, "the best trial", "use another evaluation")
     elif experiment.display.test != "all":
-        require_validation_scores(table_spec, rivals, "the best row", "show every test result with --test all")
+        require_validation_scores(table_spec, competing, "the best row", "show every test result with --test all")
     if experiment.display.baseline == BEST_CELL:
-        require_validation_scores(table_spec, list_rivals(table_spec)[BEST_CELL], "the baseline", "name a cell")
+        candidates = list_competing_cells(table_spec)[BEST_CELL]
+        require_validation_scores(table_spec, candidates, "the baseline", "name a cell")
 
 
 def _describe_snapshots(table_spec: TableSpec) -> Iterator[str]:
@@ -438,7 +439,7 @@ def _choose_metrics(table_spec: TableSpec, cell_seed: CellSeed) -> tuple[str, ..
     validated = cell_seed.validation_metric
     if _shows_trials(experiment):
         return (validated,) if validated else (tested,)
-    compares_evaluations = len(experiment.evaluations) > 1 and not table_spec.has_rivals
+    compares_evaluations = len(experiment.evaluations) > 1 and not table_spec.has_competing_cells
     if not _can_win(table_spec, cell_seed) or experiment.display.test == "all" or compares_evaluations:
         return tuple(dict.fromkeys((tested, *_read_published(experiment, cell_seed))))
     return (validated, tested)

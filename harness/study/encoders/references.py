@@ -52,7 +52,7 @@ from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, fil
 from harness.planning.site import check_home_writable, read_site
 from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.requested import limit_seeds
-from harness.reporting.winners import find_winners, list_rivals, read_scores, require_validation_scores
+from harness.reporting.winners import find_winners, list_competing_cells, read_scores, require_validation_scores
 from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
@@ -131,7 +131,8 @@ def resolve_cell(address: str, profile: str) -> TableSpec:
 
 def find_best_cell(table_spec: TableSpec, among: str, results: Results) -> str:
     """Return the cell with the best validation score in the row `among`, or in all rows if `among` is `best`."""
-    require_validation_scores(table_spec, list_rivals(table_spec).get(among, ()), "the best cell", "name a cell")
+    competing = list_competing_cells(table_spec).get(among, ())
+    require_validation_scores(table_spec, competing, "the best cell", "name a cell")
     winners = find_winners(table_spec, read_scores(table_spec, results))
     if among not in winners:
         problem = f"{table_spec.name}:{among} is not known until all its cells have a score on the validation split"

@@ -79,12 +79,12 @@ class ChaosTest:
         size = f"{len(self._steps)} runs, {sum(self._steps.values())} steps"
         say(f"undisturbed: {size} in {time.monotonic() - began:.1f} s")
 
-    def run_with_faults(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
+    def run_with_faults(self, seed: int, faults: Sequence[Fault], second_sweep: bool = False) -> None:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
         checkout = self._checkout(f"seed-{seed}")
         draw = random.Random(seed)
-        with DisturbedSweep(checkout, self._steps, self._say, self._data, rival) as disturbed:
+        with DisturbedSweep(checkout, self._steps, self._say, self._data, second_sweep) as disturbed:
             for fault in faults:
                 disturbed.inject(fault, draw)
             disturbed.end()
@@ -114,7 +114,7 @@ def main() -> int:
     ):
         chaos = ChaosTest(chosen.keep or Path(scratch), _say)
         for seed in chosen.seed:
-            chaos.run_with_faults(seed, draw_faults(seed), rival=True)
+            chaos.run_with_faults(seed, draw_faults(seed), second_sweep=True)
     return 0
 
 

@@ -84,13 +84,13 @@ class DisturbedSweep:
     """Runs MLflow, PostgreSQL and the sweep inside a `with` block."""
 
     def __init__(
-        self, checkout: Checkout, steps: dict[str, int], say: Callable[[str], None], data: str, rival: bool
+        self, checkout: Checkout, steps: dict[str, int], say: Callable[[str], None], data: str, second_sweep: bool
     ) -> None:
         """Prepare the servers; `steps` gives the number of steps of each run by key.
 
-        With `rival`, a second sweep of the same table runs in another PID namespace; its workers suffer faults too.
+        With `second_sweep`, the same table also runs in another PID namespace; these workers suffer faults too.
         """
-        self._isolations: list[tuple[str, ...]] = [(), IN_PID_NAMESPACE] if rival else [()]
+        self._isolations: list[tuple[str, ...]] = [(), IN_PID_NAMESPACE] if second_sweep else [()]
         self._checkout, self._steps, self._say = checkout, steps, say
         self._folder = checkout.home.parent
         self._postgres = PostgresServer()
