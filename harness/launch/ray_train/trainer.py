@@ -30,7 +30,7 @@ from harness.launch.ray_cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.ray_train.process_group import StoreSocket, join_process_group, open_store_socket
 from harness.planning.gpus import Resources
 
-Report = dict[str, Any]  # the metrics that a trial gives to Tune
+TrialMetrics = dict[str, Any]  # the metrics that a trial gives to Tune
 
 
 class RunInterruptedError(Exception):
@@ -120,8 +120,12 @@ def _join_workers(store_socket: StoreSocket, backend: str, timeout_s: float) -> 
 
 
 def train_with_workers(
-    check: Callable[[str], None], execute: Callable[[str], Report], config: dict[str, Any], setup: TrialSetup, name: str
-) -> Report:
+    check: Callable[[str], None],
+    execute: Callable[[str], TrialMetrics],
+    config: dict[str, Any],
+    setup: TrialSetup,
+    name: str,
+) -> TrialMetrics:
     """Call `check` and `execute` on every worker, passing its device; return rank 0's report and the nodes used.
 
     Ray Train's retries are disabled, because the searcher retries all runs, whatever their number of workers.
@@ -159,7 +163,7 @@ def train_with_workers(
         ),
     )
     try:
-        report: Report = trainer.fit().return_value
+        report: TrialMetrics = trainer.fit().return_value
     except ray.train.WorkerGroupError as error:
         raise find_cause(error.worker_failures or {0: error}, setup.read_nodes(name)) from None
     except ray.train.ControllerError as error:
@@ -175,8 +179,8 @@ def train_with_workers(
     return report | {"nodes": setup.read_nodes(name)}
 
 
-def _train_worker(config: dict[str, Any]) -> Report:
-    report: Report = config["execute"](str(ray.train.torch.get_device()))
+def _train_worker(config: dict[str, Any]) -> TrialMetrics:
+    report: TrialMetrics = config["execute"](str(ray.train.torch.get_device()))
     return report
 
 

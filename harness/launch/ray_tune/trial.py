@@ -31,7 +31,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import TrialSetup
 from harness.launch.ray_cluster import NodeError, UnusableGpuError, check_this_node, find_own_node
-from harness.launch.ray_train.trainer import Report, RunInterruptedError, train_with_workers
+from harness.launch.ray_train.trainer import RunInterruptedError, TrialMetrics, train_with_workers
 from harness.launch.ray_tune.results import describe_end, report_curve
 from harness.planning.gpus import Resources
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
@@ -84,14 +84,14 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
         tune.report(last_report)
 
 
-def _work_alone(check: Callable[[str], None], execute: Callable[[str], Report], device: str) -> Report:
+def _work_alone(check: Callable[[str], None], execute: Callable[[str], TrialMetrics], device: str) -> TrialMetrics:
     check(device)
     return execute(device)
 
 
 def _report_while_working(
-    work: Callable[[], Report], find_nodes: Callable[[], list[str]], config: dict[str, Any], runs: RunsFolder
-) -> Report:
+    work: Callable[[], TrialMetrics], find_nodes: Callable[[], list[str]], config: dict[str, Any], runs: RunsFolder
+) -> TrialMetrics:
     """Call `work` in a thread, and pass the run's metrics on to Tune, including those from before an interruption.
 
     Reporting blocks on the driver (in Ray Train, on all ranks too), so it is kept out of the training loop.
@@ -139,7 +139,7 @@ def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | Nod
         return failure(str(error), [find_own_node()])
 
 
-def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) -> Report:
+def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) -> TrialMetrics:
     """Perform the run, alone or as one of its ranks; return its state, and the validation score of an evaluation."""
     resources = Resources(**config["resources"])
     context = replace(
