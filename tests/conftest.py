@@ -217,7 +217,7 @@ own:
 
 
 @pytest.fixture
-def write(runs: RunsFolder) -> Callable[..., Record]:
+def write_record(runs: RunsFolder) -> Callable[..., Record]:
     """Return a function that writes the record of a run with the given spec and state."""
 
     def record(spec: Spec, state: Any, **changes: Any) -> Record:
@@ -237,7 +237,7 @@ def write(runs: RunsFolder) -> Callable[..., Record]:
 
 
 @pytest.fixture
-def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
+def hold_run(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
     """Return a function that reserves a run, as a process that executes the run does, until the end of the test."""
     held = []
 
@@ -264,7 +264,7 @@ def two_cells() -> TableSpec:
 
 
 @pytest.fixture
-def planned(runs: RunsFolder) -> Callable[..., Plan]:
+def plan_tables(runs: RunsFolder) -> Callable[..., Plan]:
     """Return a function that plans the missing runs of tables, given the current content of the runs folder."""
 
     def make(*table_specs: TableSpec) -> Plan:
@@ -274,7 +274,7 @@ def planned(runs: RunsFolder) -> Callable[..., Plan]:
 
 
 @pytest.fixture
-def place(runs: RunsFolder, data: Path) -> RunContext:
+def run_context(runs: RunsFolder, data: Path) -> RunContext:
     """Return the context (folders, device, threads) in which the tests execute runs."""
     return RunContext(runs=str(runs.path), data=str(data), commit="test")
 
@@ -286,7 +286,7 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="session")
-def tiny() -> tuple[PretrainSpec, LinearSpec]:
+def tiny_specs() -> tuple[PretrainSpec, LinearSpec]:
     """Return a BYOL pretraining run (20 steps) and its linear evaluation (17 steps), both with batch size 64."""
     cell_seed = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds[0]
     assert isinstance(cell_seed.encoder, PretrainSpec)
@@ -340,7 +340,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
 
 
 @pytest.fixture
-def elsewhere(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+def outside_checkout(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Let commands run in an empty folder, which is also HARNESS_HOME, with a checkout in another folder."""
     root = tmp_path_factory.mktemp("checkout")
     copy_declarations(root)
@@ -358,7 +358,7 @@ def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def home_with_garbage(
-    runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    runs: RunsFolder, write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> tuple[Path, Path]:
     """Make two folders for `harness clean`: checkpoints of a finished run, and a run that goes only if named."""
     copy_declarations(tmp_path)
@@ -369,8 +369,8 @@ def home_with_garbage(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     subject = expand_table("5b", "laptop", seeds=1).cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
-    spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
-    other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)
+    spent = runs.attempt_folder(write_record(subject, "done").key) / "checkpoints"
+    other = runs.attempt_folder(write_record(replace(subject, recipe_version=1234), "done").key)
     for folder in (spent, other):
         folder.mkdir(exist_ok=True)
         (folder / "bulk").write_bytes(b"0" * 10**6)
@@ -378,7 +378,7 @@ def home_with_garbage(
 
 
 @pytest.fixture
-def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
+def drawn_figures(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
     """Collect the figures that a report draws, in place of writing them."""
     pictures = []
 

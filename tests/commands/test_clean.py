@@ -40,15 +40,15 @@ def test_without_a_terminal_nothing_is_removed(
     assert not other.exists()
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 @pytest.mark.parametrize("name", ["table5b", "table5b:byol"])
-def test_clean_by_name_keeps_pretraining_runs(name: str, runs: RunsFolder, write: Callable[..., Record]) -> None:
+def test_clean_by_name_keeps_pretraining_runs(name: str, runs: RunsFolder, write_record: Callable[..., Record]) -> None:
     """Check that the name of a table or a cell deletes only evaluations, since other tables may need the encoder."""
     table = expand_table("5b", "laptop", seeds=1, cell="byol")
     add_to_index(read_site().home, table)  # as `harness run` does
     (byol,) = table.cell_seeds
-    write(byol.encoder, "done")
-    write(byol.evaluation, "done")
+    write_record(byol.encoder, "done")
+    write_record(byol.evaluation, "done")
     clean(name, "--yes")
     assert runs.keys() == [byol.encoder_key]
 

@@ -25,9 +25,9 @@ def replace_nodes(monkeypatch: pytest.MonkeyPatch, program: str) -> None:
 
 
 @pytest.fixture
-def doctor(elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Doctor:
+def doctor(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Doctor:
     """Return a function that gives the exit code of the command, and its findings that are not `ok`."""
-    monkeypatch.setenv("HARNESS_DATA", str(elsewhere / "data"))
+    monkeypatch.setenv("HARNESS_DATA", str(outside_checkout / "data"))
     replace_nodes(monkeypatch, "")
 
     def run(*words: str) -> tuple[int, list[dict[str, str]]]:
@@ -109,7 +109,7 @@ def test_hanging_storage_during_planning_is_reported(
     assert (code, problem["where"]) == (1, "HARNESS_HOME")
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_file_system_that_hangs_from_the_start_gives_a_line(
     hang: Callable[..., object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -45,12 +45,12 @@ def test_an_experiment_names_its_only_trained_encoder(
 
 
 def test_an_unwritable_results_file_gives_one_sentence(
-    elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    outside_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["export", "results"]) == 2
-    assert mentions(capsys.readouterr().err, elsewhere, "HARNESS_HOME")
+    assert mentions(capsys.readouterr().err, outside_checkout, "HARNESS_HOME")
     monkeypatch.setattr(RunsFolder, "keys", lambda _: ["0" * 16])
-    (elsewhere / "file").touch()
+    (outside_checkout / "file").touch()
     assert main(["export", "results", "--out", "file/results.json"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, "file/results.json")

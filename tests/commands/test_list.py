@@ -34,7 +34,7 @@ def test_lines_fit_a_narrow_terminal(monkeypatch: pytest.MonkeyPatch, capsys: py
     assert max(map(len, capsys.readouterr().out.splitlines())) <= 60
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_damaged_experiment_hides_no_other(capsys: pytest.CaptureFixture[str]) -> None:
     for name, text in (("damaged", "recipe: ["), ("whole", "recipe: byol_r50_300ep")):
         saved_file(name).parent.mkdir(parents=True)

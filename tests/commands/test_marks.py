@@ -37,7 +37,7 @@ CAUSES: dict[str, dict[str, Any]] = {
 def marked_home(
     own_checkout: Path,
     runs: RunsFolder,
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
     without_mlflow: None,
 ) -> Path:
@@ -49,8 +49,8 @@ def marked_home(
         del profile["seeds"]
     for cell_seed, name in zip(expand_table("5b", "laptop", cell="byol").cell_seeds, [*CAUSES, ""], strict=True):
         write_spec(runs, cell_seed.encoder)
-        write(cell_seed.encoder, "done", flags={"collapsed": name == "collapsed"})
-        write(cell_seed.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
+        write_record(cell_seed.encoder, "done", flags={"collapsed": name == "collapsed"})
+        write_record(cell_seed.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
     return own_checkout
 
 
@@ -77,11 +77,11 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
 
 @pytest.mark.soak
 def test_only_the_notes_mention_the_edge_of_an_untrained_encoders_probe(
-    marked_home: Path, runs: RunsFolder, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+    marked_home: Path, runs: RunsFolder, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
     cell_seed = expand_table("extras", "laptop", 1, "random_encoder").cell_seeds[0]
     write_spec(runs, cell_seed.encoder)
-    write(cell_seed.evaluation, "done", results={TOP1: 80.0}, **CAUSES["grid_edge"])
+    write_record(cell_seed.evaluation, "done", results={TOP1: 80.0}, **CAUSES["grid_edge"])
     assert main(["report", "extras", "--seeds", "1"]) == 0
     assert MEANINGS["grid_edge"] not in capfd.readouterr().out
     (notes,) = marked_home.rglob("tableextras.notes.md")
@@ -102,7 +102,7 @@ def test_each_seed_has_its_own_mark_in_python() -> None:
 def test_top_5_of_five_classes_does_not_mark_the_seed(
     marked_home: Path,
     runs: RunsFolder,
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     classes: int,
@@ -111,8 +111,8 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     """Check that all outputs agree on a good seed whose top-5 cannot be wrong; that number itself keeps its mark."""
     cell_seed = expand_table("5b", "laptop", cell="simclr").cell_seeds[0]
     write_spec(runs, cell_seed.encoder)
-    write(cell_seed.encoder, "done")
-    write(cell_seed.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
+    write_record(cell_seed.encoder, "done")
+    write_record(cell_seed.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
     monkeypatch.setattr("harness.reporting.explain.dataset_facts", lambda _name: SimpleNamespace(classes=classes))
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
     assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]

@@ -33,7 +33,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def finished(home: Path) -> str:
+def finished_key(home: Path) -> str:
     """Write the record of Table 5b's first pretraining, which took 100 hours on an H100; return its key."""
     cell_seed = expand_table("5b", "imagenet").cell_seeds[0]
     record = Record(
@@ -162,13 +162,13 @@ def test_plan_and_sweep_refuse_alike(
     assert str(error.value) in refused
 
 
-def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFixture[str], finished: str) -> None:
+def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFixture[str], finished_key: str) -> None:
     """Check that the speed of a finished run is used to estimate similar runs, but only on the same kind of machine."""
     data = told(capsys, "5b", *IMAGENET, "--gpu", "h100")
     assert [(one["kind"], one["measured_runs"]) for one in data["speeds"]] == [("linear", 0), ("pretrain", 1)]
     again = [run["gpu_hours"] for run in data["runs"] if run["kind"] == "pretrain" and "table5b:byol" in run["cells"]]
     assert again == pytest.approx([100.0] * 3)
-    assert [run["state"] for run in data["runs"] if run["key"] == finished] == ["done"]
+    assert [run["state"] for run in data["runs"] if run["key"] == finished_key] == ["done"]
     lines = printed(capsys, "5b", *IMAGENET, "--gpu", "h100")
     assert any(mentions(line, "H100", 1) for line in lines), "the time, which is based on one measured run"
     other = told(capsys, "5b", *IMAGENET, "--gpu", "a100")

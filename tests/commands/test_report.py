@@ -64,9 +64,9 @@ def test_a_figure_without_results_is_named_and_not_written(
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("installation")
-def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write: Callable[..., Record]) -> None:
+def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
-    finish(write, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
+    finish(write_record, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
     earlier = Study("mine").report().files
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", "--name", "mine"])
     files = Study("mine").report().files
@@ -86,7 +86,7 @@ def test_a_results_file_of_another_profile_is_not_reported_silently(
 
 @pytest.mark.usefixtures("without_mlflow")
 def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_file(
-    runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy_declarations(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
@@ -94,9 +94,9 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     keys = set()
     for cell in ("byol", "simclr"):
         (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
-        write(cell_seed.encoder, "done", code=code_digest(cell_seed.pretraining))
+        write_record(cell_seed.encoder, "done", code=code_digest(cell_seed.pretraining))
         code = "0" * 16 if cell == "byol" else code_digest(cell_seed.evaluation)
-        write(cell_seed.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
+        write_record(cell_seed.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(cell_seed.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
@@ -202,11 +202,11 @@ def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_colum
 @pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
-def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
+def test_the_pdf_of_a_custom_experiment(write_record: Callable[..., Record]) -> None:
     """Check that a sweep in HARNESS_HOME gets its table and its figure, even if its name has an underscore."""
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "my_tau"])
     cells = expand_table("my_tau", "laptop").cells
-    finish(write, "my_tau", {cell: 50.0 + place for place, cell in enumerate(cells)})
+    finish(write_record, "my_tau", {cell: 50.0 + place for place, cell in enumerate(cells)})
     assert main(["report", "--pdf", "my_tau", "--profile", "laptop", "--columns", "2"]) == 0
     source = Path("tables/built/laptop/paper-my_tau-two-columns/paper.tex")
     log = source.with_suffix(".log").read_text(errors="replace").replace("\n", "")
@@ -219,10 +219,10 @@ def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("installation", "without_mlflow")
 def test_advice_is_printed_but_never_typeset(
-    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
-    finish(write, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
+    finish(write_record, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
     assert str(Study("mine").report()).count(EXTEND_RANGE) == 1
     monkeypatch.setenv("PATH", "")
     Study("mine").report(pdf=True)
@@ -233,10 +233,10 @@ def test_advice_is_printed_but_never_typeset(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("installation", "without_mlflow")
-def test_the_findings_do_not_repeat_the_warning_of_a_table(write: Callable[..., Record]) -> None:
+def test_the_findings_do_not_repeat_the_warning_of_a_table(write_record: Callable[..., Record]) -> None:
     (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
-    write(cell_seed.encoder, "done")
-    write(cell_seed.evaluation, "done", results={cell_seed.test_metric: 90.0}, flags={"grid_edge": True})
+    write_record(cell_seed.encoder, "done")
+    write_record(cell_seed.evaluation, "done", results={cell_seed.test_metric: 90.0}, flags={"grid_edge": True})
     for targets in (["findings"], ["findings", "5b"]):
         lines = Study(targets, seeds=1).report().lines
         assert sum(mentions(line, "table5b", MEANINGS["grid_edge"]) for line in lines) == 1

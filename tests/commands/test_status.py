@@ -21,7 +21,7 @@ from tests.support.messages import mentions
 
 @pytest.fixture(autouse=True)
 def _here(own_checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Use the results directory of `write`, and stop `harness run` before it launches anything."""
+    """Use the results directory of `write_record`, and stop `harness run` before it launches anything."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.setattr("harness.study.running.ensure_datasets", Mock(side_effect=DataError("stopped")))
 
@@ -38,13 +38,13 @@ def test_an_empty_results_directory(tmp_path: Path, capsys: pytest.CaptureFixtur
 
 
 def test_only_running_runs_are_shown_with_their_cell_profile_and_progress(
-    write: Callable[..., Record], hold: Callable[[str], Attempt], capsys: pytest.CaptureFixture[str]
+    write_record: Callable[..., Record], hold_run: Callable[[str], Attempt], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", "5b", "--profile", "imagenet"]) == 2
     first, second, _ = expand_table("5b", "imagenet", cell="simclr").cell_seeds
-    write(first.encoder, "done")
+    write_record(first.encoder, "done")
     assert first.encoder_key not in " ".join(read_overview(capsys))
-    attempt = hold(write(second.encoder, "running").key)
+    attempt = hold_run(write_record(second.encoder, "running").key)
     write_json(attempt.folder / "progress.json", asdict(RunProgress(25, 100, 1.0, 25.0, 0.0, loss=1.5)))
     _, experiment, *_, row = read_overview(capsys)
     assert mentions(experiment, "table5b", "imagenet", "running", "1 of 48")
@@ -52,8 +52,8 @@ def test_only_running_runs_are_shown_with_their_cell_profile_and_progress(
 
 
 def test_a_run_without_a_name_is_shown_by_its_key(
-    hold: Callable[[str], Attempt], capsys: pytest.CaptureFixture[str]
+    hold_run: Callable[[str], Attempt], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    hold("0123456789abcdef")
+    hold_run("0123456789abcdef")
     _, row = read_overview(capsys)
     assert row == "0123456789abcdef"

@@ -27,7 +27,7 @@ SITE = {"nodes": "4", "gpus-per-node": "8", "cpus-per-gpu": "12", "mem-per-gpu":
 
 
 @pytest.fixture
-def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def sbatch_log(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the file in which sbatch leaves its arguments and its environment."""
     slurm = FakeSlurm(own_checkout / "slurm")
     (own_checkout / "site.yaml").write_text("sbatch: --account=lab --time=24:00:00\nlauncher: apptainer exec x.sif\n")
@@ -57,14 +57,14 @@ def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     ],
 )
 def test_the_job_gets_the_command(
-    queued: Path, command: str, names: list[object], capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, command: str, names: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     command_name, *words = shlex.split(command)
     assert main([command_name, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
-    arguments, environment = json.loads(queued.read_text())
+    arguments, environment = json.loads(sbatch_log.read_text())
     executed = arguments[arguments.index("harness") + 1 :]
     if command_name in ("run", "sweep", "search"):
-        (folder,) = queued.parents[1].glob("home/jobs/*")
+        (folder,) = sbatch_log.parents[1].glob("home/jobs/*")
         assert executed == ["run", "--frozen-config", str(folder)]
     else:
         assert executed == [command_name, *words]
@@ -75,7 +75,7 @@ def test_the_job_gets_the_command(
     printed = capsys.readouterr().out
     assert any(mentions(line, *names) for line in printed.splitlines()), "the size of the work"
     assert "slurm-17.out" in printed
-    assert not list(queued.parents[1].glob("home/runs/*")), "nothing may run on the login node"
+    assert not list(sbatch_log.parents[1].glob("home/runs/*")), "nothing may run on the login node"
 
 
 @pytest.mark.parametrize(
@@ -96,10 +96,12 @@ def test_the_job_gets_the_command(
         ("run byol_r50_300ep --data ./nowhere --submit", "nowhere"),
     ],
 )
-def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_mistake_is_not_queued(
+    sbatch_log: Path, command: str, problem: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(command.split()) == 2
     assert problem in capsys.readouterr().err.splitlines()[-1]
-    assert not queued.exists()
+    assert not sbatch_log.exists()
 
 
 @pytest.mark.slow
@@ -115,12 +117,12 @@ def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsy
     ],
 )
 def test_gpu_pretraining_is_submitted_only_with_a_gpu_count(
-    queued: Path, command: str, is_queued: bool, capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, command: str, is_queued: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     profile = "profile: large\nextends: laptop\ndescription: the digits, on GPUs\nmachine: a100\n"
     Path("experiments/profiles/large.yaml").write_text(profile)
     code = main([*command.split(), "5b", "--cell=byol", "--profile=large", "--submit"])
-    assert (code, queued.exists()) == (0 if is_queued else 2, is_queued)
+    assert (code, sbatch_log.exists()) == (0 if is_queued else 2, is_queued)
     if not is_queued:
         assert "GPUS_PER_NODE=" in capsys.readouterr().err
         assert not list(Path("home").glob("jobs/*"))
@@ -128,19 +130,19 @@ def test_gpu_pretraining_is_submitted_only_with_a_gpu_count(
 
 @pytest.mark.parametrize(("cores", "warnings"), [("", 1), ("--cpus-per-gpu=12", 0), ("--exclusive", 0)])
 def test_a_job_without_cores_is_pointed_out(
-    queued: Path, cores: str, warnings: int, capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, cores: str, warnings: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["prepare", "digits", "--submit", f"--sbatch={cores}"]) == 0
-    assert (len(capsys.readouterr().err.splitlines()), queued.exists()) == (warnings, True)
+    assert (len(capsys.readouterr().err.splitlines()), sbatch_log.exists()) == (warnings, True)
 
 
 @pytest.mark.slow
-def test_an_array_is_submitted_and_status_misses_it(queued: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_array_is_submitted_and_status_misses_it(sbatch_log: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "5b", "--cell=byol", "--submit", "--jobs", "8"]) == 0
-    assert "--array=1-8" in json.loads(queued.read_text())[0]
+    assert "--array=1-8" in json.loads(sbatch_log.read_text())[0]
     assert "slurm-17_*.out" in capsys.readouterr().out
     for squeue, needs_submission in (("17", False), ("", True)):
-        (queued.parent / "state").write_text(squeue)
+        (sbatch_log.parent / "state").write_text(squeue)
         assert main(["status", "5b"]) == 0
         command, _, progress = capsys.readouterr().out.partition("\n")
         assert mentions(command, "harness run 5b")
@@ -151,10 +153,10 @@ def test_an_array_is_submitted_and_status_misses_it(queued: Path, capsys: pytest
 
 @pytest.mark.slow
 def test_a_dry_run_needs_neither_slurm_nor_data(
-    queued: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (queued.parent / "sbatch").unlink()
-    monkeypatch.setenv("PATH", str(queued.parent))
+    (sbatch_log.parent / "sbatch").unlink()
+    monkeypatch.setenv("PATH", str(sbatch_log.parent))
     words = "run 5b --profile imagenet --submit --dry-run --gpus-per-node h100:8 --jobs 8"
     assert main(words.split()) == 0
     *cost, command = capsys.readouterr().out.splitlines()
@@ -165,7 +167,7 @@ def test_a_dry_run_needs_neither_slurm_nor_data(
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("queued")
+@pytest.mark.usefixtures("sbatch_log")
 def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.CaptureFixture[str]) -> None:
     """A run needs eight GPUs of one job, so a job with twelve GPUs is no faster than a job with eight."""
     hours = []
@@ -190,7 +192,7 @@ def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.Capt
     ],
 )
 def test_a_cpu_build_of_torch_is_not_sent_to_gpus(
-    queued: Path,
+    sbatch_log: Path,
     command: str,
     site: str,
     is_refused: bool,
@@ -200,7 +202,7 @@ def test_a_cpu_build_of_torch_is_not_sent_to_gpus(
     monkeypatch.setattr(torch.version, "cuda", None)
     Path("site.yaml").write_text(site or "{}")
     assert main([*command.split(), "--submit"]) == (2 if is_refused else 0)
-    assert queued.exists() == (not is_refused and "--dry-run" not in command)
+    assert sbatch_log.exists() == (not is_refused and "--dry-run" not in command)
     if is_refused:
         assert mentions(capsys.readouterr().err, "HARNESS_TORCH=cuda make setup")
         assert not list(Path("home").glob("jobs/*"))
@@ -208,10 +210,10 @@ def test_a_cpu_build_of_torch_is_not_sent_to_gpus(
 
 @pytest.mark.slow
 def test_an_array_is_refused_if_a_run_needs_more_gpus_than_one_job_has(
-    queued: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("HARNESS_DEVICES", "4")
-    assert (main(["run", "5b", "--cell=byol", "--submit", "--jobs=4", "--gpus=2"]), queued.exists()) == (2, False)
+    assert (main(["run", "5b", "--cell=byol", "--submit", "--jobs=4", "--gpus=2"]), sbatch_log.exists()) == (2, False)
     assert mentions(capsys.readouterr().err, "HARNESS_DEVICES", 4, 2)
 
 
@@ -241,10 +243,10 @@ def execute(monkeypatch: pytest.MonkeyPatch) -> Mock:
 
 
 @pytest.mark.slow
-def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(queued: Path, execute: Mock) -> None:
+def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(sbatch_log: Path, execute: Mock) -> None:
     finish_runs("", OTHER_CODE)
     assert main([*REDO, "--yes", "--submit"]) == 0
-    arguments, _ = json.loads(queued.read_text())
+    arguments, _ = json.loads(sbatch_log.read_text())
     job = arguments[arguments.index("harness") + 1 :]
     assert main(job) == 0
     assert [run.kind for run in execute.call_args.args[0].missing] == ["linear"]
@@ -255,7 +257,7 @@ def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(queued: Path
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("queued", "execute")
+@pytest.mark.usefixtures("sbatch_log", "execute")
 @pytest.mark.parametrize(("restarts", "state"), [("0", "retired"), ("1", "done")])
 def test_a_custom_job_script_redoes_runs_only_at_its_first_start(
     restarts: str, state: str, monkeypatch: pytest.MonkeyPatch
@@ -268,21 +270,21 @@ def test_a_custom_job_script_redoes_runs_only_at_its_first_start(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--yes", "--partition=mian"]], ids=["not confirmed", "refused by sbatch"])
-def test_no_run_stays_retired_if_no_job_is_queued(queued: Path, options: list[str]) -> None:
+def test_no_run_stays_retired_if_no_job_is_queued(sbatch_log: Path, options: list[str]) -> None:
     finish_runs(OTHER_CODE, OTHER_CODE)
-    assert (main([*REDO, *options, "--submit"]), queued.exists()) == (2, False)
+    assert (main([*REDO, *options, "--submit"]), sbatch_log.exists()) == (2, False)
     assert read_states() == {"pretrain": "done", "linear": "done"}
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("execute")
-def test_redoing_needs_no_job_if_no_code_has_changed(queued: Path) -> None:
+def test_redoing_needs_no_job_if_no_code_has_changed(sbatch_log: Path) -> None:
     finish_runs("", "")
-    assert (main([*REDO, "--yes", "--submit"]), queued.exists()) == (0, False)
+    assert (main([*REDO, "--yes", "--submit"]), sbatch_log.exists()) == (0, False)
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("queued")
+@pytest.mark.usefixtures("sbatch_log")
 @pytest.mark.parametrize("options", [[], ["--submit"]], ids=["local", "job"])
 def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     finish_runs(OTHER_CODE, "")
@@ -295,18 +297,18 @@ def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest
 
 @pytest.mark.slow
 def test_an_incomplete_table_without_runs_is_printed_instead_of_submitted(
-    queued: Path, capsys: pytest.CaptureFixture[str]
+    sbatch_log: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert (main(["run", "table10", "--profile=imagenet", "--submit"]), queued.exists()) == (2, False)
+    assert (main(["run", "table10", "--profile=imagenet", "--submit"]), sbatch_log.exists()) == (2, False)
     assert mentions(capsys.readouterr().out, "harness prepare")
 
 
 @pytest.mark.slow
-def test_jobs_with_the_same_short_name_keep_their_own_names(queued: Path) -> None:
+def test_jobs_with_the_same_short_name_keep_their_own_names(sbatch_log: Path) -> None:
     names = []
     for values in ("0.9", "0.5", "0.9", "0.5"):
         assert main(["sweep", "byol", "--grid", f"tau={values}", "--submit"]) == 0
-        arguments, _ = json.loads(queued.read_text())
+        arguments, _ = json.loads(sbatch_log.read_text())
         with open_job(Path(arguments[-1])) as job:
             (experiment,) = Study(job.request).experiments
         assert experiment.grid == Study(experiment.name).experiments[0].grid == {"objective.tau_base": [float(values)]}
@@ -314,22 +316,22 @@ def test_jobs_with_the_same_short_name_keep_their_own_names(queued: Path) -> Non
     assert names[:2] == names[2:]
 
 
-def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_container_is_told_the_checkout(sbatch_log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_SITE", str(Path("site.yaml").resolve()))
     monkeypatch.delenv("HARNESS_ROOT", raising=False)
     monkeypatch.chdir(CHECKOUT / "docs")
     assert main(["prepare", "digits", "--submit"]) == 0
-    assert json.loads(queued.read_text())[1]["HARNESS_ROOT"] == str(CHECKOUT)
+    assert json.loads(sbatch_log.read_text())[1]["HARNESS_ROOT"] == str(CHECKOUT)
 
 
-def test_a_job_submits_no_job(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_submits_no_job(sbatch_log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLURM_JOB_ID", "3")
-    assert (main(["run", "5b", "--submit"]), queued.exists()) == (2, False)
+    assert (main(["run", "5b", "--submit"]), sbatch_log.exists()) == (2, False)
 
 
-def test_finished_work_needs_no_job(queued: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_finished_work_needs_no_job(sbatch_log: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_DATA", str(data))
-    assert (main(["prepare", "digits", "--submit"]), queued.exists()) == (0, False)
+    assert (main(["prepare", "digits", "--submit"]), sbatch_log.exists()) == (0, False)
 
 
 @pytest.mark.parametrize(

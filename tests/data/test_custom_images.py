@@ -300,7 +300,11 @@ cells:
 
 @pytest.mark.slow
 def test_tables_can_name_custom_datasets(
-    own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
+    own_checkout: Path,
+    folder: Path,
+    capsys: pytest.CaptureFixture[str],
+    write_record: Callable[..., Record],
+    runs: RunsFolder,
 ) -> None:
     """Check that pretraining and evaluation use a custom dataset by its name, which a profile does not replace.
 
@@ -321,7 +325,7 @@ def test_tables_can_name_custom_datasets(
             assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
     assert [cell_seed.evaluation.kind for cell_seed in cell_seeds] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
-    write(cell_seeds[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
+    write_record(cell_seeds[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
     assert len(measured_speeds(runs, machine)) == 1
     forget_datasets()
     assert measured_speeds(runs, machine) == {}

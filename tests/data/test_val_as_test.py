@@ -12,7 +12,7 @@ from harness.data.storage.source import SourceDataset
 from tests.data.test_custom_images import CLASSES, FILES, shard, tells
 from tests.data.test_every_dataset import silent
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 HELD_OUT = list(FILES)[::5]
 TRAINING = [name for name in FILES if name not in HELD_OUT]
 

@@ -125,7 +125,7 @@ def test_the_sweeps_beside_the_papers_tables_can_be_planned(profile: str) -> Non
         assert main(["plan", *split_command(command), "--profile", profile]) == 0, command
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_the_translated_solo_learn_config_has_the_run_key_of_the_example() -> None:
     """The page translates solo-learn's current config, and lists the overrides for the example's older commit."""
     page = (DOCS / "coming-from.md").read_text()

@@ -35,14 +35,14 @@ def address() -> Iterator[str]:
 
 
 def test_every_subject_is_checked_and_no_file_is_left(
-    address: str, elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    address: str, outside_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    prepare_dataset("places365-synthetic", elsewhere / "data", lambda _: None)
+    prepare_dataset("places365-synthetic", outside_checkout / "data", lambda _: None)
     monkeypatch.setenv("RAY_ADDRESS", address)
-    monkeypatch.setenv("HARNESS_DATA", str(elsewhere / "data"))
-    monkeypatch.setenv("HARNESS_SCRATCH", str(elsewhere / "absent"))
+    monkeypatch.setenv("HARNESS_DATA", str(outside_checkout / "data"))
+    monkeypatch.setenv("HARNESS_SCRATCH", str(outside_checkout / "absent"))
     monkeypatch.setenv("HARNESS_THREADS", "2")
-    before = sorted(elsewhere.rglob("*"))
+    before = sorted(outside_checkout.rglob("*"))
 
     assert main(["doctor", "13", "--seeds", "1", "--json"]) == 1
     findings = json.loads(capsys.readouterr().out)
@@ -58,7 +58,7 @@ def test_every_subject_is_checked_and_no_file_is_left(
     ], findings
     assert re.search(r"\b[1-9][\d,]* images/s", loader["found"]), loader
     assert (network["state"], mentions(network["where"], 2)) == ("ok", True)
-    assert sorted(elsewhere.rglob("*")) == before
+    assert sorted(outside_checkout.rglob("*")) == before
 
 
 @pytest.mark.soak

@@ -283,9 +283,9 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
         assert read_curve(undisturbed.attempt_folder(key)) == read_curve(runs.attempt_folder(key))
 
 
-def rank_main(_rank: int, key: str, place: RunContext) -> None:
+def rank_main(_rank: int, key: str, run_context: RunContext) -> None:
     """Execute a run as one of its two ranks."""
-    execute_run(key, place)
+    execute_run(key, run_context)
 
 
 @pytest.mark.soak

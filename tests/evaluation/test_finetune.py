@@ -264,7 +264,7 @@ def test_a_dataset_too_small_for_an_update_is_refused(spec: FinetuneSpec, digits
 
 
 @pytest.fixture
-def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset]:
+def digits_with_list(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset]:
     """Return a function that adds a list `own-10` of images, given by number, to a copy of the digits dataset."""
 
     def make(numbers: Iterable[int]) -> Dataset:
@@ -278,9 +278,11 @@ def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset
     return make
 
 
-def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callable[[Iterable[int]], Dataset]) -> None:
+def test_a_list_without_some_classes_is_refused(
+    digits: Dataset, digits_with_list: Callable[[Iterable[int]], Dataset]
+) -> None:
     stored = Beton(digits.beton_path("train"))
-    own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
+    own = digits_with_list(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
     with raises_naming(DataError, "own-10", 4, 10, "5, 7, 8, ..."):
         check_every_class_occurs(own, "own-10")
     check_every_class_occurs(digits, "balanced-1")
@@ -318,18 +320,18 @@ def scored(dataset: Dataset) -> int:
 
 
 def test_validation_images_in_the_training_list_are_not_scored(
-    digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
+    digits: Dataset, digits_with_list: Callable[[Iterable[int]], Dataset]
 ) -> None:
     """Check that validation images are not scored if the training list contains them, as SimCLR's lists do."""
-    own = listed([*digits.image_numbers("balanced-1"), *digits.image_numbers("valid")[:150]])
+    own = digits_with_list([*digits.image_numbers("balanced-1"), *digits.image_numbers("valid")[:150]])
     assert scored(own) == 50
 
 
 def test_a_list_with_all_validation_images_is_refused(
-    digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
+    digits: Dataset, digits_with_list: Callable[[Iterable[int]], Dataset]
 ) -> None:
     with raises_naming(DataError, "valid", "own-10"):
-        scored(listed(digits.image_numbers("valid")))
+        scored(digits_with_list(digits.image_numbers("valid")))
 
 
 def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]:

@@ -90,15 +90,15 @@ def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
 
 @pytest.mark.slow
 def test_a_run_records_its_flags(
-    runs: RunsFolder, place: RunContext, spec: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, spec: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check the records of a classifier whose rates are all too small, and of one whose features say nothing."""
     subject = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     write_spec(runs, subject)
     spec = replace(spec, subject=run_key(subject), learning_rates=(1e-9, 0.5, 1e-8), epochs=4)
-    assert execute_run(write_spec(runs, spec), place).flags == {"grid_edge": True}
+    assert execute_run(write_spec(runs, spec), run_context).flags == {"grid_edge": True}
     monkeypatch.setattr(
         "harness.evaluation.frozen_encoder.forward_in_precision", lambda encoder, view, _: 0 * encoder(view)
     )
-    blind = execute_run(write_spec(runs, replace(spec, learning_rates=(0.5,), epochs=1)), place)
+    blind = execute_run(write_spec(runs, replace(spec, learning_rates=(0.5,), epochs=1)), run_context)
     assert set(blind.flags) == {f"trivial.linear_imagenet.{name}" for name in ("top1", "top5", "valid.top1")}

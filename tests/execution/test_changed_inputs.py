@@ -49,11 +49,13 @@ def runs(tmp_path: Path, data: Path) -> RunsFolder:
 
 
 @pytest.fixture
-def short(tiny: Tiny) -> Tiny:
+def short(tiny_specs: Tiny) -> Tiny:
     """Return a pretraining and its linear evaluation with a few updates each."""
-    schedule = replace(tiny[0].schedule, batch_size=512, bn_batch_size=512)
-    subject = replace(tiny[0], schedule=schedule, data=replace(tiny[0].data, image_size=8))
-    return subject, replace(tiny[1], subject=run_key(subject), batch_size=256, data=replace(tiny[1].data, image_size=8))
+    schedule = replace(tiny_specs[0].schedule, batch_size=512, bn_batch_size=512)
+    subject = replace(tiny_specs[0], schedule=schedule, data=replace(tiny_specs[0].data, image_size=8))
+    return subject, replace(
+        tiny_specs[1], subject=run_key(subject), batch_size=256, data=replace(tiny_specs[1].data, image_size=8)
+    )
 
 
 @pytest.fixture

@@ -51,9 +51,9 @@ def _a_cpu_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compilation, "COMPARED_UPDATES", 1)
 
 
-def check(key: str, place: RunContext, backend: Callable[..., Any] = compile_correctly) -> str | None:
+def check(key: str, run_context: RunContext, backend: Callable[..., Any] = compile_correctly) -> str | None:
     with use_compiler(backend):
-        return check_compilation(key, place)
+        return check_compilation(key, run_context)
 
 
 def list_verdicts(runs: RunsFolder) -> list[Path]:
@@ -73,30 +73,32 @@ def write_evaluation(runs: RunsFolder, table: str, kind: str, **settings: Any) -
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_runs_compile_after_a_check_and_compare_nothing(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys = [write_spec(runs, spec) for spec in tiny]
-    assert [check(key, place) for key in keys] == [None, None]
+    keys = [write_spec(runs, spec) for spec in tiny_specs]
+    assert [check(key, run_context) for key in keys] == [None, None]
     monkeypatch.setattr(compile_check, "_compare", None)
     for key in keys:
-        assert check(key, place) is None
+        assert check(key, run_context) is None
         backend = Mock(side_effect=compile_correctly)
         with use_compiler(backend.__call__):
-            record = execute_run(key, place)
+            record = execute_run(key, run_context)
         assert backend.called
         assert (record.state, record.environment["compiled"], record.notes) == ("done", True, ())
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
-def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[0])
-    note = check(key, place, negate_outputs)
+def test_wrong_numbers_are_reported_by_every_check_and_run(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+) -> None:
+    key = write_spec(runs, tiny_specs[0])
+    note = check(key, run_context, negate_outputs)
     (verdict,) = list_verdicts(runs)
     assert str(verdict) in note
-    assert check(key, place) == note
+    assert check(key, run_context) == note
     with use_compiler(refuse_to_compile):
-        record = execute_run(key, place)
+        record = execute_run(key, run_context)
     assert (record.state, record.environment["compiled"], record.notes) == ("done", False, (note,))
 
 
@@ -110,58 +112,58 @@ def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, pla
     ),
 )
 def test_evaluations_are_checked_before_their_encoder_is_trained(
-    table: str, kind: str, runs: RunsFolder, place: RunContext
+    table: str, kind: str, runs: RunsFolder, run_context: RunContext
 ) -> None:
     key = write_evaluation(runs, table, kind)
-    assert check(key, place, negate_outputs) is not None
+    assert check(key, run_context, negate_outputs) is not None
     shutil.rmtree(list_verdicts(runs)[0].parent)
-    assert check(key, place) is None
+    assert check(key, run_context) is None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pretrain", "linear", "finetune"])
 @pytest.mark.gpu
-def test_the_check_keeps_its_tensors_on_the_device(kind: str, runs: RunsFolder, place: RunContext) -> None:
+def test_the_check_keeps_its_tensors_on_the_device(kind: str, runs: RunsFolder, run_context: RunContext) -> None:
     torch.compiler.reset()
     if kind == "pretrain":
         key = write_spec(runs, pretrain_spec(BYOL))
     else:
         key = write_evaluation(runs, "5b" if kind == "linear" else "2a", kind)
-    assert check_compilation(key, replace(place, device=str(GPU))) is None
+    assert check_compilation(key, replace(run_context, device=str(GPU))) is None
     assert len(list_verdicts(runs)) == 1
 
 
 def test_a_frozen_encoder_that_skips_its_norms_is_found(
-    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compilation, "compile_blocks", lambda encoder: setattr(encoder, "bn1", nn.Identity()))
-    assert check(write_evaluation(runs, "5b", "linear"), place) is not None
+    assert check(write_evaluation(runs, "5b", "linear"), run_context) is not None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("precision", ["bfloat16", "float16"])
 @pytest.mark.parametrize("sign", [1, -1])
 def test_one_wrong_bias_is_found_in_fine_tuning(
-    precision: str, sign: int, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    precision: str, sign: int, runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def compile_wrongly(state: TrainingState) -> None:
         state.method.encoder.bn1.bias.register_hook(lambda gradient: sign * gradient)
 
     monkeypatch.setattr(compilation, "compile_networks", compile_wrongly)
-    note = check(write_evaluation(runs, "2a", "finetune", precision=precision), place)
+    note = check(write_evaluation(runs, "2a", "finetune", precision=precision), run_context)
     assert (note is None) == (sign == 1)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(MECHANISMS, "least squares", "raft"))
 def test_no_loss_or_learning_rate_spoils_the_verdict(
-    name: str, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    name: str, runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     monkeypatch.setattr(compilation, "COMPARED_UPDATES", 2)
     spec = mechanism_spec(name, precision="bfloat16")
     spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=1e12))
-    assert check(write_spec(runs, spec), place) is None
+    assert check(write_spec(runs, spec), run_context) is None
 
 
 @pytest.mark.slow
@@ -171,35 +173,41 @@ def test_no_loss_or_learning_rate_spoils_the_verdict(
     ids=["supervised", "dino"],
 )
 def test_other_pretraining_runs_pass_only_with_a_correct_compiler(
-    build: Callable[[], PretrainSpec], runs: RunsFolder, place: RunContext
+    build: Callable[[], PretrainSpec], runs: RunsFolder, run_context: RunContext
 ) -> None:
     key = write_spec(runs, build())
-    assert check(key, place, negate_outputs) is not None
+    assert check(key, run_context, negate_outputs) is not None
     shutil.rmtree(list_verdicts(runs)[0].parent)
-    assert check(key, place) is None
+    assert check(key, run_context) is None
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
-def test_a_failing_compiler_is_an_error_and_no_verdict(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[0])
+def test_a_failing_compiler_is_an_error_and_no_verdict(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+) -> None:
+    key = write_spec(runs, tiny_specs[0])
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        check(key, place, refuse_to_compile)
+        check(key, run_context, refuse_to_compile)
     assert list_verdicts(runs) == []
     with use_compiler(refuse_to_compile), pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        execute_run(key, replace(place, compiles=True))
-    assert execute_run(key, replace(place, compiles=False)).state == "done"
+        execute_run(key, replace(run_context, compiles=True))
+    assert execute_run(key, replace(run_context, compiles=False)).state == "done"
 
 
 @pytest.mark.parametrize("failure", [torch.OutOfMemoryError("full"), None], ids=["memory", "no number"])
 def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
-    failure: Exception | None, runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    failure: Exception | None,
+    runs: RunsFolder,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     noise = [torch.full((16, 3, 16, 16), torch.nan)] * 2
     monkeypatch.setattr(compile_check, "_draw_noise", Mock(side_effect=failure, return_value=noise))
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        check(write_spec(runs, tiny[0]), place)
+        check(write_spec(runs, tiny_specs[0]), run_context)
     assert list_verdicts(runs) == []
 
 
@@ -215,8 +223,8 @@ def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
 def test_wrongly_compiled_colours_are_found(
     mistake: Callable[[Tensor], Tensor] | None,
     runs: RunsFolder,
-    place: RunContext,
-    tiny: Tiny,
+    run_context: RunContext,
+    tiny_specs: Tiny,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def compile_wrongly(graph: GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
@@ -224,15 +232,15 @@ def test_wrongly_compiled_colours_are_found(
 
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
-    keys = [write_spec(runs, spec) for spec in tiny]  # a linear probe can have colour jitter too
+    keys = [write_spec(runs, spec) for spec in tiny_specs]  # a linear probe can have colour jitter too
     with use_compiler(compile_wrongly if mistake else compile_correctly):
-        notes = [check_compilation(key, place) for key in keys]
+        notes = [check_compilation(key, run_context) for key in keys]
     assert [note is None for note in notes] == [mistake is None] * 2
 
 
 @pytest.mark.slow
 def test_the_torchvision_colours_get_their_own_check(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def compile_wrongly(x: Tensor, params: dict[str, Tensor], torchvision: bool) -> Tensor:
         is_wrong = torchvision and torch._dynamo.eval_frame._stance.stance != "force_eager"
@@ -241,16 +249,16 @@ def test_the_torchvision_colours_get_their_own_check(
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
     monkeypatch.setattr(augment, "_compile_colours", lambda: compile_wrongly)
-    usual = tiny[0]
+    usual = tiny_specs[0]
     other = replace(usual, data=replace(usual.data, augmentation_style="torchvision"))
-    assert check(write_spec(runs, usual), place) is None
-    assert check(write_spec(runs, other), place) is not None
+    assert check(write_spec(runs, usual), run_context) is None
+    assert check(write_spec(runs, other), run_context) is not None
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_colours_are_not_compiled_without_a_good_verdict(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.execution.run.is_accelerator", lambda _device: True)
     monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
@@ -259,124 +267,132 @@ def test_colours_are_not_compiled_without_a_good_verdict(
     compiled = torch.compile(augment.jitter_and_grayscale, backend=refuse_to_compile)
     monkeypatch.setattr(augment, "_compile_colours", lambda: compiled)
     with use_compiler(refuse_to_compile):
-        assert execute_run(write_spec(runs, tiny[0]), place).state == "done"
+        assert execute_run(write_spec(runs, tiny_specs[0]), run_context).state == "done"
 
 
 def test_a_verdict_from_before_the_colours_were_checked_is_not_trusted(
-    runs: RunsFolder, place: RunContext, tiny: Tiny
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
 ) -> None:
-    code = describe_compiled_code(tiny[0], tiny[0]) | {"device": "cpu", "torch": torch.__version__}
+    code = describe_compiled_code(tiny_specs[0], tiny_specs[0]) | {"device": "cpu", "torch": torch.__version__}
     write_json(runs.check_file(COMPILE_CHECKS_FOLDER, code), {"code": code, "differences": {"loss": 0.0}})
-    compiles, _ = decide_compilation(tiny[0], place)
+    compiles, _ = decide_compilation(tiny_specs[0], run_context)
     assert not compiles
 
 
 @pytest.mark.slow
 def test_colours_that_cannot_be_compiled_are_an_error(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
     monkeypatch.setattr(augment, "_numba_make_views", lambda: None)
     with use_compiler(refuse_to_compile), pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        execute_run(write_spec(runs, tiny[0]), place)
+        execute_run(write_spec(runs, tiny_specs[0]), run_context)
 
 
 @pytest.mark.slow
-def test_a_smoke_test_stores_the_verdict_for_the_real_runs(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    real = replace(tiny[0], seed=7, schedule=replace(tiny[0].schedule, batch_size=256, bn_batch_size=128))
-    compiles, note = decide_compilation(real, place)
+def test_a_smoke_test_stores_the_verdict_for_the_real_runs(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+) -> None:
+    real = replace(tiny_specs[0], seed=7, schedule=replace(tiny_specs[0].schedule, batch_size=256, bn_batch_size=128))
+    compiles, note = decide_compilation(real, run_context)
     assert not compiles
     assert note is not None
-    key = write_spec(runs.smoke_tests, tiny[0].for_smoke_test())
-    check(key, replace(place, runs=str(runs.smoke_tests.path), smoke_test=True))
-    assert decide_compilation(real, place) == (True, None)
+    key = write_spec(runs.smoke_tests, tiny_specs[0].for_smoke_test())
+    check(key, replace(run_context, runs=str(runs.smoke_tests.path), smoke_test=True))
+    assert decide_compilation(real, run_context) == (True, None)
     with patch.object(compile_check, "device_name", return_value="another GPU"):
-        assert not decide_compilation(real, place)[0]
+        assert not decide_compilation(real, run_context)[0]
     with patch.object(torch, "__version__", "3.0"):
-        assert not decide_compilation(real, place)[0]
+        assert not decide_compilation(real, run_context)[0]
 
 
 @pytest.mark.parametrize("switch", [True, False])
-def test_the_switch_replaces_the_check(switch: bool, place: RunContext, tiny: Tiny) -> None:
-    place = replace(place, compiles=switch)
-    assert decide_compilation(tiny[0], place) == (switch, None)
+def test_the_switch_replaces_the_check(switch: bool, run_context: RunContext, tiny_specs: Tiny) -> None:
+    run_context = replace(run_context, compiles=switch)
+    assert decide_compilation(tiny_specs[0], run_context) == (switch, None)
 
 
 def test_a_gpu_without_a_c_compiler_is_named_and_not_checked(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", "")
     monkeypatch.delenv("CC", raising=False)
     monkeypatch.setattr(devices, "compiler_warning", devices.compiler_warning.__wrapped__)
     monkeypatch.setattr(compile_check, "compiler_warning", devices.compiler_warning)
     monkeypatch.setattr(compile_check, "can_compile_kernels", devices.can_compile_kernels)
-    place = replace(place, device="cuda:0")
-    note = check(write_spec(runs, tiny[0]), place)
+    run_context = replace(run_context, device="cuda:0")
+    note = check(write_spec(runs, tiny_specs[0]), run_context)
     assert devices.COMPILER_REMEDY in note
-    assert decide_compilation(tiny[0], place) == (False, note)
+    assert decide_compilation(tiny_specs[0], run_context) == (False, note)
     assert list_verdicts(runs) == []
 
     # the check may have passed on another node
     with raises_naming(ConfigError, devices.COMPILER_REMEDY, "HARNESS_COMPILE=0"):
-        decide_compilation(tiny[0], replace(place, compiled_hours={"one": 15.0, "other": 15.0}))
+        decide_compilation(tiny_specs[0], replace(run_context, compiled_hours={"one": 15.0, "other": 15.0}))
 
 
 def test_wrong_numbers_stop_a_command_only_if_the_affected_runs_are_long(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compile_check, "_compare", lambda *_: {"gradient": 2.0})
     monkeypatch.setattr(compile_check, "_compare_colours", lambda *_: 0.0)
-    key = write_spec(runs, tiny[0])
-    other = write_spec(runs, tiny[1])
-    place = replace(place, compiled_hours={key: 20.0, other: 20.0})
-    assert "gradient" in check_compilation(key, place)
+    key = write_spec(runs, tiny_specs[0])
+    other = write_spec(runs, tiny_specs[1])
+    run_context = replace(run_context, compiled_hours={key: 20.0, other: 20.0})
+    assert "gradient" in check_compilation(key, run_context)
     with raises_naming(ConfigError, "gradient", "HARNESS_COMPILE=0"):
-        check_compilation(other, place)
+        check_compilation(other, run_context)
 
 
 def test_long_work_does_not_run_slowly_on_a_type_of_gpu_that_was_not_checked(
-    runs: RunsFolder, place: RunContext, tiny: Tiny
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
 ) -> None:
-    key = write_spec(runs, tiny[0])
-    is_compiled, note = decide_compilation(tiny[0], replace(place, compiled_hours={key: 20.0}))
+    key = write_spec(runs, tiny_specs[0])
+    is_compiled, note = decide_compilation(tiny_specs[0], replace(run_context, compiled_hours={key: 20.0}))
     assert not is_compiled
     assert "HARNESS_COMPILE=1" in note
     with raises_naming(ConfigError, "HARNESS_COMPILE=1", "HARNESS_COMPILE=0"):
-        decide_compilation(tiny[0], replace(place, compiled_hours={key: 30.0}))
+        decide_compilation(tiny_specs[0], replace(run_context, compiled_hours={key: 30.0}))
 
 
-def _decide_without_compiler_on_rank_1(rank: int, place: RunContext) -> tuple[bool, str | None]:
+def _decide_without_compiler_on_rank_1(rank: int, run_context: RunContext) -> tuple[bool, str | None]:
     with patch.multiple(
         compile_check,
         can_compile_kernels=lambda _device: rank == 0,
         compiler_warning=lambda _device: "no gcc" if rank == 1 else None,
         _read_verdict=lambda *_: None,
     ):
-        return decide_compilation(pretrain_spec(BYOL), place)
+        return decide_compilation(pretrain_spec(BYOL), run_context)
 
 
 @pytest.mark.slow
-def test_no_rank_compiles_if_one_cannot(place: RunContext) -> None:
-    assert run_on_two_ranks(_decide_without_compiler_on_rank_1, place) == [(False, "not compiled (slower): no gcc")] * 2
+def test_no_rank_compiles_if_one_cannot(run_context: RunContext) -> None:
+    assert (
+        run_on_two_ranks(_decide_without_compiler_on_rank_1, run_context)
+        == [(False, "not compiled (slower): no gcc")] * 2
+    )
 
 
 @pytest.mark.soak
 def test_a_process_compiles_for_any_number_of_runs(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    execute_run(write_spec(runs, tiny[0]), place)
+    execute_run(write_spec(runs, tiny_specs[0]), run_context)
     monkeypatch.setattr(compilation, "RECOMPILE_LIMIT", 2)  # for the batches of the training and of the scoring
     backend = Mock(side_effect=compile_correctly)
     counts = []
     with use_compiler(backend.__call__), torch._dynamo.config.patch(recompile_limit=2, accumulated_recompile_limit=16):
         for seed, batch in enumerate((128, 64, 64)):
-            execute_run(write_spec(runs, replace(tiny[1], seed=seed, batch_size=batch)), replace(place, compiles=True))
+            execute_run(
+                write_spec(runs, replace(tiny_specs[1], seed=seed, batch_size=batch)),
+                replace(run_context, compiles=True),
+            )
             counts.append(backend.call_count)
     assert counts[0] < counts[1] == counts[2]
 
 
-def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny: Tiny) -> None:
-    byol, linear = tiny
+def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny_specs: Tiny) -> None:
+    byol, linear = tiny_specs
     same = [
         replace(byol, seed=1),
         replace(byol, objective=replace(byol.objective, tau_base=0.5, beta=1.0, temperature=0.1)),
@@ -398,9 +414,11 @@ def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny: Tiny)
 
 
 @pytest.mark.parametrize("conventions", [{"mean": (0.5, 0.5, 0.5), "std": (1.0, 1.0, 1.0)}, {"inputs": "unit"}])
-def test_weights_with_another_normalisation_do_not_share_compiled_code(conventions: dict[str, Any], tiny: Tiny) -> None:
+def test_weights_with_another_normalisation_do_not_share_compiled_code(
+    conventions: dict[str, Any], tiny_specs: Tiny
+) -> None:
     """A stem that torch has compiled without the hook for the normalisation would silently skip that hook."""
-    byol, linear = tiny
+    byol, linear = tiny_specs
     usual = ImportedEncoderSpec(kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0")
     descriptions = []
     for weights in (usual, replace(usual, **conventions)):

@@ -53,12 +53,12 @@ def trained(monkeypatch: pytest.MonkeyPatch) -> list[Method]:
 
 
 @pytest.fixture
-def train(runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch) -> Train:
+def train(runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch) -> Train:
     """Return a function that executes a pretraining on a few images in the home, and returns its key."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=16))
     monkeypatch.setattr(pretrain, "check_at_first_use", lambda *_: None)
-    return lambda spec: execute_run(write_spec(runs, spec), place).key
+    return lambda spec: execute_run(write_spec(runs, spec), run_context).key
 
 
 def with_model(spec: PretrainSpec, **changes: Any) -> PretrainSpec:

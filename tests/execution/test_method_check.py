@@ -158,13 +158,13 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
+def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, run_context: RunContext, tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     key = write_spec(runs, custom_method_spec(path))
     after_update = Mock(return_value=True)
     with raises_naming(MethodRefusedError, "moco", "QUEUE", method_check.STATE_REMEDY):
-        execute_run(key, place, stop_requested=after_update)
+        execute_run(key, run_context, stop_requested=after_update)
     after_update.assert_not_called()
     record = runs.read(key)
     assert record is not None
@@ -292,9 +292,9 @@ def test_a_batch_beyond_a_cpu_is_checked_for_its_shapes(
     assert not list(runs.path.parent.glob(f"{METHOD_CHECKS_FOLDER}/*"))
 
 
-def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:
+def _end_of_a_rank(_rank: int, key: str, run_context: RunContext) -> str:
     try:
-        return execute_run(key, place).state
+        return execute_run(key, run_context).state
     except MethodRefusedError:
         return "refused"
 
@@ -302,9 +302,9 @@ def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), pytest.param(128, "done", marks=pytest.mark.soak)])
 def test_local_negatives_are_refused_unless_each_process_has_whole_groups(
-    statistics: int, end: str, runs: RunsFolder, place: RunContext, tmp_path: Path
+    statistics: int, end: str, runs: RunsFolder, run_context: RunContext, tmp_path: Path
 ) -> None:
     spec = custom_method_spec(
         write_module_method(tmp_path, loss=LOCAL_NEGATIVES), epochs=1, update=256, statistics=statistics
     )
-    assert run_on_two_ranks(_end_of_a_rank, write_spec(runs, spec), place) == [end, end]
+    assert run_on_two_ranks(_end_of_a_rank, write_spec(runs, spec), run_context) == [end, end]

@@ -32,10 +32,10 @@ from tests.support.runs.small_pretrainings import BYOL, mechanism_spec, pretrain
 SPEC = pretrain_spec(BYOL, update=256, statistics=256, epochs=1)
 
 
-def train(place: RunContext, folder: Path) -> tuple[Record, Path]:
+def train(run_context: RunContext, folder: Path) -> tuple[Record, Path]:
     """Execute the pretraining in a folder of runs of its own; return its record and its folder."""
     runs = RunsFolder(folder)
-    record = execute_run(write_spec(runs, SPEC), replace(place, runs=str(folder)))
+    record = execute_run(write_spec(runs, SPEC), replace(run_context, runs=str(folder)))
     return record, runs.attempt_folder(record.key)
 
 
@@ -51,23 +51,23 @@ def test_neighbours_are_those_of_scikit_learn() -> None:
 
 @pytest.mark.slow
 def test_only_custom_pretraining_runs_get_a_picture(
-    place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that drawing leaves the encoder bit for bit the same, and that a failed picture loses no training."""
-    plain, folder = train(place, tmp_path / "plain")
+    plain, folder = train(run_context, tmp_path / "plain")
     assert not (folder / PICTURE_FILE).exists()
 
     monkeypatch.setattr(DatasetFacts, "is_custom", True)
     lay_out = Mock(wraps=neighbour_picture.lay_out_sections)
     monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)
-    watched, folder = train(place, tmp_path / "watched")
+    watched, folder = train(run_context, tmp_path / "watched")
     assert (watched.output, watched.notes) == (plain.output, ())
     assert Image.open(folder / PICTURE_FILE).format == "JPEG"
     _, _, before, after = lay_out.call_args.args[0].values()
     assert not torch.equal(before, after)
 
     lay_out.side_effect = torch.OutOfMemoryError("out of memory")
-    failed, _ = train(place, tmp_path / "failed")
+    failed, _ = train(run_context, tmp_path / "failed")
     assert (failed.state, failed.output) == ("done", plain.output)
     (note,) = failed.notes
     assert str(lay_out.side_effect) in note
@@ -75,22 +75,22 @@ def test_only_custom_pretraining_runs_get_a_picture(
 
 @pytest.mark.slow
 def test_the_knn_accuracy_is_logged_from_the_start_and_moves_no_result(
-    place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    usual, folder = train(place, tmp_path / "usual")
+    usual, folder = train(run_context, tmp_path / "usual")
     assert list_measured_steps(folder) == [0, 3, 5]
-    compared, folder = train(replace(place, has_rivals=True), tmp_path / "compared")
+    compared, folder = train(replace(run_context, has_rivals=True), tmp_path / "compared")
     assert list_measured_steps(folder) == [0, 1, 2, 3, 4, 5]
 
     monkeypatch.setattr("harness.execution.pretrain.can_measure_knn", lambda _dataset: False)
-    plain, folder = train(place, tmp_path / "plain")
+    plain, folder = train(run_context, tmp_path / "plain")
     assert not list_measured_steps(folder)
     for watched in (usual, compared):
         assert (watched.output, watched.results, watched.flags) == (plain.output, plain.results, plain.flags)
 
 
 def test_the_online_classifier_learns_and_is_scored_on_the_test_images(
-    runs: RunsFolder, place: RunContext, digits: Dataset, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, digits: Dataset, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spec = mechanism_spec("raft", update=64, statistics=64, epochs=2)  # Adam learns faster than LARS
     spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=0.01))
@@ -102,7 +102,7 @@ def test_the_online_classifier_learns_and_is_scored_on_the_test_images(
         save_encoder(task, path)
 
     monkeypatch.setattr(Pretraining, "save_encoder", keep_task)
-    record = execute_run(write_spec(runs, spec), place)
+    record = execute_run(write_spec(runs, spec), run_context)
 
     (task,) = tasks
     top1 = {}

@@ -58,11 +58,11 @@ PRETRAINING_RESULTS = {
 
 @pytest.mark.slow
 def test_pretraining_and_evaluation_store_records_metrics_and_choice(
-    runs: RunsFolder, place: RunContext, tiny: Tiny
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
 ) -> None:
-    subject = tiny[0]
-    evaluation = replace(tiny[1], epochs=4)
-    record = execute_run(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
+    subject = tiny_specs[0]
+    evaluation = replace(tiny_specs[1], epochs=4)
+    record = execute_run(write_spec(runs, subject), replace(run_context, checkpoint_seconds=3600.0))
     assert record == runs.read(record.key)
     assert (record.state, record.kind, record.commit, record.error) == ("done", "pretrain", "test", None)
     assert set(record.results) == {f"pretrain.{name}" for name in PRETRAINING_RESULTS}
@@ -75,7 +75,7 @@ def test_pretraining_and_evaluation_store_records_metrics_and_choice(
     assert [point.step for point in MetricLog(folder / "spool.jsonl").read()] == list(range(21))
     assert not (folder / "checkpoints").exists(), "a finished run needs no checkpoints"
 
-    measured = execute_run(write_spec(runs, evaluation), place)
+    measured = execute_run(write_spec(runs, evaluation), run_context)
     assert measured.state == "done"
     assert 30 < measured.results["linear_imagenet.top1"] <= measured.results["linear_imagenet.top5"] <= 100
     assert measured.selection == json.loads((runs.attempt_folder(measured.key) / "selection.json").read_text())
@@ -83,34 +83,36 @@ def test_pretraining_and_evaluation_store_records_metrics_and_choice(
 
 
 @pytest.mark.slow
-def test_a_run_resumed_under_another_commit_names_both(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[0])
+def test_a_run_resumed_under_another_commit_names_both(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+) -> None:
+    key = write_spec(runs, tiny_specs[0])
     asked = itertools.count()
     with pytest.raises(Stopped):
-        execute_run(key, replace(place, commit="first"), stop_requested=lambda: next(asked) == 5)
+        execute_run(key, replace(run_context, commit="first"), stop_requested=lambda: next(asked) == 5)
     for _ in range(2):  # the record must not name the same commit twice
         with pytest.raises(Stopped):
-            execute_run(key, replace(place, commit="second"), stop_requested=lambda: True)
-    record = execute_run(key, replace(place, commit="second"))
+            execute_run(key, replace(run_context, commit="second"), stop_requested=lambda: True)
+    record = execute_run(key, replace(run_context, commit="second"))
     assert record.state == "done"
     assert [one.commit for one in record.code_versions] == ["first", "second"]
-    assert {one.code for one in record.code_versions} == {code_digest(tiny[0])}
+    assert {one.code for one in record.code_versions} == {code_digest(tiny_specs[0])}
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_a_supervised_pretraining_has_the_accuracy_that_scikit_learn_counts(
-    runs: RunsFolder, place: RunContext, tiny: Tiny
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
 ) -> None:
     subject = expand_table("extras", "laptop", seeds=1, cell="supervised").cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
-    record = execute_run(write_spec(runs, subject), place)
+    record = execute_run(write_spec(runs, subject), run_context)
     assert (record.state, record.kind, record.flags) == ("done", "pretrain", {})
     assert set(record.results) == {f"pretrain.{name}" for name in ("loss", "train_top1", "top1", "top5")}
     assert record.results["pretrain.top1"] > 70
     checkpoint = torch.load(max((runs.attempt_folder(record.key) / "checkpoints").iterdir()))["state"]["method"]
-    assert record.results["pretrain.top1"] == pytest.approx(_top1(subject, checkpoint, Path(place.data)))
-    measured = execute_run(write_spec(runs, replace(tiny[1], subject=record.key)), place)
+    assert record.results["pretrain.top1"] == pytest.approx(_top1(subject, checkpoint, Path(run_context.data)))
+    measured = execute_run(write_spec(runs, replace(tiny_specs[1], subject=record.key)), run_context)
     assert measured.results["linear_imagenet.top1"] > 70
 
 
@@ -133,7 +135,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
 
 
 @pytest.mark.slow
-def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFolder, place: RunContext) -> None:
+def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFolder, run_context: RunContext) -> None:
     cell_seed = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").cell_seeds[0]
     encoder = replace(cell_seed.encoder, seed=3)
     write_spec(runs, encoder)
@@ -144,21 +146,23 @@ def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFol
     key = write_spec(runs, choice)
     write_spec(runs, first)
     with raises_naming(RuntimeError, keys[0]):
-        execute_run(key, place)
-    found = [execute_run(write_spec(runs, one), place) for one in (first, second)]
+        execute_run(key, run_context)
+    found = [execute_run(write_spec(runs, one), run_context) for one in (first, second)]
     assert [record.state for record in found] == ["done", "done"]
     assert all(set(record.results) == {selection_metric(first)} for record in found)
-    record = execute_run(key, place)
+    record = execute_run(key, run_context)
     scores = [one.results[selection_metric(first)] for one in found]
     best = scores.index(max(scores))
     assert record.selection["scores"] == scores
     assert record.selection["chosen"] == record.selection["candidates"][best]
     assert keys[best] in str(record.selection["chosen"])
     network = load_file(runs.attempt_folder(keys[best]) / "network.safetensors")
-    assert record.results["finetune.top1"] == pytest.approx(_top1(_as_pretrained(first), network, Path(place.data)))
+    assert record.results["finetune.top1"] == pytest.approx(
+        _top1(_as_pretrained(first), network, Path(run_context.data))
+    )
     assert record.results["finetune.top1"] <= record.results["finetune.top5"] <= 100
     assert not (runs.attempt_folder(keys[1 - best]) / "network.safetensors").exists(), "nothing needs the other network"
-    again = execute_run(write_spec(runs, replace(choice, evaluation="semi")), place)
+    again = execute_run(write_spec(runs, replace(choice, evaluation="semi")), run_context)
     assert again.selection["chosen"] == record.selection["chosen"]
     assert again.results["semi.top1"] == record.results["finetune.top1"]
 
@@ -171,19 +175,19 @@ def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
     return subject
 
 
-def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
+def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, run_context: RunContext, write_record: Any) -> None:
     cell_seed = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").cell_seeds[0]
     write_spec(runs, cell_seed.encoder)
     good = replace(cell_seed.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)
     keys = tuple(write_spec(runs, one) for one in (bad, good))
-    assert execute_run(keys[0], place).state == "diverged"
-    execute_run(keys[1], place)
+    assert execute_run(keys[0], run_context).state == "diverged"
+    execute_run(keys[1], run_context)
     choice = write_spec(runs, replace(cell_seed.evaluation, candidates=keys))
-    record = execute_run(choice, place)
+    record = execute_run(choice, run_context)
     assert record.selection["scores"][0] is None
     assert keys[1] in str(record.selection["chosen"])
-    none = execute_run(write_spec(runs, replace(cell_seed.evaluation, candidates=keys[:1])), place)
+    none = execute_run(write_spec(runs, replace(cell_seed.evaluation, candidates=keys[:1])), run_context)
     assert (none.state, none.results) == ("diverged", {})
     assert mentions(none.error, 1), "the error must give the number of candidates"
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()
@@ -191,9 +195,9 @@ def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContex
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("kept_checkpoints", "few_images")
-def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[0])
-    execute_run(key, place)
+def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny) -> None:
+    key = write_spec(runs, tiny_specs[0])
+    execute_run(key, run_context)
     encoder = load_file(runs.attempt_folder(key) / "encoder.safetensors")
     checkpoint = torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()))["state"]["method"]
     prefix = "online.encoder."
@@ -204,17 +208,19 @@ def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunCon
     assert all(torch.equal(loaded[name], kept[name]) for name in kept)
 
 
-def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: Tiny) -> None:
-    spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
+def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny_specs: Tiny) -> None:
+    spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny_specs[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
-    started = initial_state(tiny[0]).method.encoder.state_dict()
+    started = initial_state(tiny_specs[0]).method.encoder.state_dict()
     assert all(torch.equal(untrained[name], started[name]) for name in started)
 
 
-def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
-    key = write_spec(runs, tiny[0])
+def test_an_error_is_recorded_and_raised(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, tmp_path: Path
+) -> None:
+    key = write_spec(runs, tiny_specs[0])
     with pytest.raises(DataError):
-        execute_run(key, replace(place, data=str(tmp_path / "nowhere")))
+        execute_run(key, replace(run_context, data=str(tmp_path / "nowhere")))
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
@@ -226,7 +232,12 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
 @pytest.mark.slow
 @pytest.mark.parametrize(("broken", "is_mistake"), [(5, True), (11, False)])
 def test_a_diverged_run_is_recorded(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, broken: int, is_mistake: bool
+    runs: RunsFolder,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    monkeypatch: pytest.MonkeyPatch,
+    broken: int,
+    is_mistake: bool,
 ) -> None:
     made = Pretraining.update
 
@@ -236,8 +247,8 @@ def test_a_diverged_run_is_recorded(
         made(self, step, batch)
 
     monkeypatch.setattr(Pretraining, "update", update)
-    key = write_spec(runs, tiny[0])
-    record = execute_run(key, place)
+    key = write_spec(runs, tiny_specs[0])
+    record = execute_run(key, run_context)
     assert record == runs.read(key)
     assert record.state == "diverged"
     assert mentions(record.error, broken)
@@ -250,20 +261,20 @@ def test_a_diverged_run_is_recorded(
 
 
 def test_a_full_gpu_outside_an_update_is_explained(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
     monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
     with raises_naming(DeviceFullError, "80 GB"):
-        execute_run(write_spec(runs, tiny[0]), place)
+        execute_run(write_spec(runs, tiny_specs[0]), run_context)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(["vicreg", "moco"], "moco"))
 def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
-    name: str, tiny: tuple[PretrainSpec, LinearSpec], runs: RunsFolder, place: RunContext
+    name: str, tiny_specs: tuple[PretrainSpec, LinearSpec], runs: RunsFolder, run_context: RunContext
 ) -> None:
-    spec = replace(tiny[0], objective=custom_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
+    spec = replace(tiny_specs[0], objective=custom_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, batch_size=256, bn_batch_size=256))
     key = write_spec(runs, spec)
     source = EXAMPLE_METHODS[name].read_bytes()
@@ -272,10 +283,10 @@ def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
 
     copy.write_text("x = 1")
     with raises_naming(ConfigError, copy):
-        execute_run(key, place)
+        execute_run(key, run_context)
 
     copy.write_bytes(source)
-    record = execute_run(key, place)
+    record = execute_run(key, run_context)
     assert record.state == "done"
     assert record.cost["updates"] == 5
     assert record.inputs["method"] == hash_code(source)

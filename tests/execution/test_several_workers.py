@@ -46,11 +46,11 @@ def test_ranks_that_share_statistics_do_not_wait_for_ever(monkeypatch: pytest.Mo
     assert [made.args for made in groups.mock_calls] == [([0, 1], timedelta(seconds=7)), ([2, 3], timedelta(seconds=7))]
 
 
-def spec_of(tiny: tuple[PretrainSpec, LinearSpec], seed: int) -> tuple[PretrainSpec, LinearSpec]:
+def spec_of(tiny_specs: tuple[PretrainSpec, LinearSpec], seed: int) -> tuple[PretrainSpec, LinearSpec]:
     """Return a pretraining long enough to be interrupted in the middle, and its evaluation."""
-    schedule = replace(tiny[0].schedule, epochs=EPOCHS, batch_size=BATCH, bn_batch_size=BATCH)
-    subject = replace(tiny[0], seed=seed, schedule=schedule)
-    return subject, replace(tiny[1], subject=run_key(subject), seed=seed, epochs=2, batch_size=BATCH)
+    schedule = replace(tiny_specs[0].schedule, epochs=EPOCHS, batch_size=BATCH, bn_batch_size=BATCH)
+    subject = replace(tiny_specs[0], seed=seed, schedule=schedule)
+    return subject, replace(tiny_specs[1], subject=run_key(subject), seed=seed, epochs=2, batch_size=BATCH)
 
 
 def place_of(home: Path, data: Path) -> RunContext:
@@ -63,11 +63,11 @@ def bring(home: Path, data: Path, spec: PretrainSpec | LinearSpec) -> None:
     execute_run(write_spec(RunsFolder(home), spec), place_of(home, data))
 
 
-def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
+def rank_main(rank: int, key: str, run_context: RunContext, updates: int) -> None:
     """Execute a run on one of two ranks; rank 0 is asked to stop after `updates` updates."""
     asked = itertools.count(1)
     with suppress(Stopped if rank == 0 else RuntimeError):  # the other rank fails at its next collective
-        execute_run(key, place, stop_requested=lambda: next(asked) == updates)
+        execute_run(key, run_context, stop_requested=lambda: next(asked) == updates)
 
 
 def on_two(home: Path, data: Path, spec: PretrainSpec | LinearSpec, updates: int = ALL) -> str:
@@ -97,14 +97,16 @@ def scores(home: Path, evaluated: str) -> object:
 
 
 @pytest.mark.slow
-def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: tuple[PretrainSpec, LinearSpec]) -> None:
+def test_one_worker_continues_the_run_of_two(
+    tmp_path: Path, data: Path, tiny_specs: tuple[PretrainSpec, LinearSpec]
+) -> None:
     """Check that losses and accuracy agree whether two workers finish a run or one worker takes over after update 20.
 
     The number of workers changes only after update 20, because rounding differences grow in the first updates. If two
     runs have different numbers of workers from the start, their accuracies are equal in float64, but differ by a few
     percentage points in float32.
     """
-    subject, evaluation = spec_of(tiny, seed=0)
+    subject, evaluation = spec_of(tiny_specs, seed=0)
     two, changed, both = tmp_path / "two", tmp_path / "changed", tmp_path / "both"
     key = on_two(two, data, subject, HALF)
     shutil.copytree(two, changed)

@@ -35,25 +35,25 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
-def smoke_test(runs: RunsFolder, place: RunContext) -> RunContext:
+def smoke_test(runs: RunsFolder, run_context: RunContext) -> RunContext:
     """Return the context of a smoke test that has already killed one of its runs on purpose."""
     runs.path.mkdir()
     (runs.path.parent / KILLED_FILE).touch()
-    return replace(place, smoke_test=True, checkpoint_seconds=0.0)
+    return replace(run_context, smoke_test=True, checkpoint_seconds=0.0)
 
 
 @pytest.mark.slow
 def test_a_smoke_tested_run_is_interrupted_once(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(base, "SMOKE_TEST_IMAGES", 256)
     monkeypatch.setattr(base, "SMOKE_TEST_STEPS", 4)
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     with pytest.raises(Stopped) as stopped:
         execute_run(key, smoke_test)
     assert stopped.value.step == 1
     record = execute_run(key, smoke_test)
-    schedule, images = tiny[0].schedule, 256 + 200  # a smoke test uses 256 training and all 200 validation images
+    schedule, images = tiny_specs[0].schedule, 256 + 200  # a smoke test uses 256 training and all 200 validation images
     expected = total_updates(schedule.epochs, images, schedule.batch_size)
     assert (record.state, record.cost["updates"]) == ("done", expected)
     assert 0 < record.cost["update_s"] < record.cost["wall_s"]
@@ -84,11 +84,11 @@ class SlowLoader:
 
 @pytest.mark.slow
 def test_a_slow_loader_sets_the_reported_pace(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a pretraining and an evaluation report the loader's pace, not that of batches decoded in advance."""
-    schedule = replace(tiny[0].schedule, batch_size=32, bn_batch_size=32)  # more than 32 updates
-    key = write_spec(runs, replace(tiny[0], schedule=schedule))
+    schedule = replace(tiny_specs[0].schedule, batch_size=32, bn_batch_size=32)  # more than 32 updates
+    key = write_spec(runs, replace(tiny_specs[0], schedule=schedule))
     loader = SlowLoader()
     batches = ViewFeed.batches
     monkeypatch.setattr(ViewFeed, "batches", lambda *given: loader.pace(batches(*given)))
@@ -96,19 +96,20 @@ def test_a_slow_loader_sets_the_reported_pace(
     monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now, time=time.time))
     with pytest.raises(Stopped):
         execute_run(key, smoke_test)
-    evaluation = write_spec(runs, replace(tiny[1], subject=key, batch_size=32))
+    evaluation = write_spec(runs, replace(tiny_specs[1], subject=key, batch_size=32))
     costs = [execute_run(run, smoke_test).cost for run in (key, evaluation)]
     assert [cost["update_s"] for cost in costs] == pytest.approx([0.4, 0.4])
     assert [cost["stalled_s"] for cost in costs] == pytest.approx([0.3, 0.3])
 
 
 def test_timed_updates_read_new_images(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(base, "SMOKE_TEST_IMAGES", 1)
-    schedule = replace(tiny[0].schedule, batch_size=8, bn_batch_size=8)
+    schedule = replace(tiny_specs[0].schedule, batch_size=8, bn_batch_size=8)
     specs = [
-        replace(tiny[0], seed=seed, schedule=schedule, data=replace(tiny[0].data, split="train")) for seed in (0, 1)
+        replace(tiny_specs[0], seed=seed, schedule=schedule, data=replace(tiny_specs[0].data, split="train"))
+        for seed in (0, 1)
     ]
     keys = [write_spec(runs, spec) for spec in specs]
     context = replace(smoke_test, smoke_test_starts={keys[0]: 0, keys[1]: 8 * SMOKE_TEST_STEPS})
@@ -142,33 +143,35 @@ def test_several_workers_are_not_started_again(runs: RunsFolder) -> None:
 
 @pytest.mark.slow
 def test_a_copy_to_the_node_is_not_interrupted(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, tmp_path: Path
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny, tmp_path: Path
 ) -> None:
     """Check that the interruption waits for the first checkpoint, although a copy also asks whether to stop."""
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     with pytest.raises(Stopped) as stopped:
-        execute_run(write_spec(runs, tiny[0]), replace(smoke_test, scratch=str(scratch)))
+        execute_run(write_spec(runs, tiny_specs[0]), replace(smoke_test, scratch=str(scratch)))
     assert stopped.value.step == 1
     assert [copy.name for copy in scratch.rglob("*.beton")] == ["train.beton"]
 
 
 @pytest.mark.slow
-def test_a_smoke_tested_choice_finds_the_network_of_its_candidate(runs: RunsFolder, place: RunContext) -> None:
+def test_a_smoke_tested_choice_finds_the_network_of_its_candidate(runs: RunsFolder, run_context: RunContext) -> None:
     """Check that short fine-tunings with few labels still save the network that their choice tests (Table 2a)."""
     (table,) = shorten_for_smoke_test([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
     cell_seed = table.cell_seeds[0]
     write_spec(runs, cell_seed.encoder)
-    records = [execute_run(write_spec(runs, spec), place) for spec in (*cell_seed.candidates, cell_seed.evaluation)]
+    records = [
+        execute_run(write_spec(runs, spec), run_context) for spec in (*cell_seed.candidates, cell_seed.evaluation)
+    ]
     assert [record.state for record in records] == ["done"] * 3
     assert records[0].cost["updates"] == SMOKE_TEST_STEPS
 
 
 @pytest.mark.slow
 def test_a_missing_checkpoint_shows_that_nodes_share_no_home(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny
 ) -> None:
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     with pytest.raises(Stopped):
         execute_run(key, smoke_test)
     for checkpoint in (runs.attempt_folder(key) / "checkpoints").iterdir():
@@ -179,9 +182,9 @@ def test_a_missing_checkpoint_shows_that_nodes_share_no_home(
 
 @pytest.mark.slow
 def test_a_disk_too_small_for_checkpoints_is_found(
-    runs: RunsFolder, smoke_test: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, smoke_test: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full = OSError(errno.ENOSPC, "No space left on device")
     monkeypatch.setattr(Pretraining, "state_dict", Mock(side_effect=full))
     with raises_naming(DiskFullError, runs.path):
-        execute_run(write_spec(runs, tiny[0]), smoke_test)
+        execute_run(write_spec(runs, tiny_specs[0]), smoke_test)

@@ -45,13 +45,13 @@ def open_twenty_images(name: str, folder: Path) -> Dataset:
 
 
 @pytest.fixture
-def train(runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch) -> Train:
+def train(runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch) -> Train:
     monkeypatch.setattr(run_dataset, "open_dataset", open_twenty_images)
 
     def execute(epochs: int, snapshots: tuple[int, ...] | None = None) -> Record:
         key = write_spec(runs, constant_rate_spec(epochs))
         requested = {} if snapshots is None else {key: snapshots}
-        return execute_run(key, replace(place, snapshot_epochs=requested, checkpoint_seconds=1e9))
+        return execute_run(key, replace(run_context, snapshot_epochs=requested, checkpoint_seconds=1e9))
 
     return execute
 
@@ -74,44 +74,48 @@ def check_snapshots(attempt: Path, epochs: list[int], train: Train, runs: RunsFo
         torch.testing.assert_close(load_file(snapshot_file(attempt, epoch)), expected, rtol=0, atol=within)
 
 
-def stop_after(step: int, snapshots: tuple[int, ...] | None, runs: RunsFolder, place: RunContext) -> None:
+def stop_after(step: int, snapshots: tuple[int, ...] | None, runs: RunsFolder, run_context: RunContext) -> None:
     """Interrupt a run of four epochs with a checkpoint of this step."""
     key = write_spec(runs, constant_rate_spec(4))
     requested = {} if snapshots is None else {key: snapshots}
     is_due = mock.Mock(side_effect=[False] * (step - 1) + [True])
     with pytest.raises(Stopped):
-        execute_run(key, replace(place, snapshot_epochs=requested), stop_requested=is_due)
+        execute_run(key, replace(run_context, snapshot_epochs=requested), stop_requested=is_due)
 
 
 def test_snapshots_survive_a_stop_and_a_kill_without_being_requested_again(
-    train: Train, runs: RunsFolder, place: RunContext
+    train: Train, runs: RunsFolder, run_context: RunContext
 ) -> None:
-    stop_after(3, (1, 2, 3), runs, place)
+    stop_after(3, (1, 2, 3), runs, run_context)
     kill(train, 3)  # in step 6, after the second snapshot
     key = train(4).key
     check_snapshots(runs.attempt_folder(key), [1, 2, 3], train, runs)
     assert len(list(runs.run_folder(key).rglob("epoch-*"))) == 3, "earlier attempts must not hold disk space"
 
 
-def test_a_snapshot_past_the_last_checkpoint_is_dropped(train: Train, runs: RunsFolder, place: RunContext) -> None:
-    stop_after(3, (1, 2), runs, place)
+def test_a_snapshot_past_the_last_checkpoint_is_dropped(
+    train: Train, runs: RunsFolder, run_context: RunContext
+) -> None:
+    stop_after(3, (1, 2), runs, run_context)
     kill(train, 3)
     assert list_snapshots(runs.attempt_folder(train(4, ()).key)) == [1]
 
 
-def test_a_late_request_names_the_epochs_that_have_passed(train: Train, runs: RunsFolder, place: RunContext) -> None:
-    stop_after(5, None, runs, place)
+def test_a_late_request_names_the_epochs_that_have_passed(
+    train: Train, runs: RunsFolder, run_context: RunContext
+) -> None:
+    stop_after(5, None, runs, run_context)
     record = train(4, (2, 3))
     assert list_snapshots(runs.attempt_folder(record.key)) == [3]
     assert any(mentions(note, "snapshot", 2) for note in record.notes)
 
 
-def train_on_a_rank(_rank: int, key: str, place: RunContext) -> None:
+def train_on_a_rank(_rank: int, key: str, run_context: RunContext) -> None:
     with mock.patch.object(run_dataset, "open_dataset", open_twenty_images):
-        execute_run(key, place)
+        execute_run(key, run_context)
 
 
-def test_two_ranks_keep_the_same_snapshots_as_one(train: Train, runs: RunsFolder, place: RunContext) -> None:
+def test_two_ranks_keep_the_same_snapshots_as_one(train: Train, runs: RunsFolder, run_context: RunContext) -> None:
     key = write_spec(runs, constant_rate_spec(3))
-    run_on_two_ranks(train_on_a_rank, key, replace(place, snapshot_epochs={key: (1, 2)}))
+    run_on_two_ranks(train_on_a_rank, key, replace(run_context, snapshot_epochs={key: (1, 2)}))
     check_snapshots(runs.attempt_folder(key), [1, 2], train, runs, within=1e-8)

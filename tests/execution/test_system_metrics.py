@@ -87,22 +87,22 @@ def test_the_gpu_metrics_are_mlflows_and_need_no_synchronisation(
 
 @pytest.mark.slow
 def test_a_resumed_run_keeps_its_system_metrics_and_an_unwritable_log_changes_no_result(
-    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path
+    runs: RunsFolder, run_context: RunContext, tiny_specs: tuple[PretrainSpec, LinearSpec], tmp_path: Path
 ) -> None:
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     asked = itertools.count()
 
     def read_points() -> list[object]:
         return list(MetricLog(runs.attempt_folder(key) / SYSTEM_METRICS_FILE).read())
 
     with pytest.raises(Stopped):
-        execute_run(key, place, stop_requested=lambda: bool(read_points()))
+        execute_run(key, run_context, stop_requested=lambda: bool(read_points()))
     before = read_points()
-    record = execute_run(key, place)
+    record = execute_run(key, run_context)
     assert read_points()[: len(before)] == before
 
     other = RunsFolder(tmp_path / "other")
-    write_spec(other, tiny[0])
+    write_spec(other, tiny_specs[0])
 
     def block_log() -> bool:
         if next(asked) == 0:
@@ -112,5 +112,7 @@ def test_a_resumed_run_keeps_its_system_metrics_and_an_unwritable_log_changes_no
             blocked.replace(file)
         return False
 
-    assert execute_run(key, replace(place, runs=str(other.path)), stop_requested=block_log).output == record.output
+    assert (
+        execute_run(key, replace(run_context, runs=str(other.path)), stop_requested=block_log).output == record.output
+    )
     assert read_curve(other.attempt_folder(key)) == read_curve(runs.attempt_folder(key))

@@ -22,7 +22,7 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
     top1: float,
     verdict: str,
     runs: RunsFolder,
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     without_mlflow: None,
@@ -30,8 +30,8 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setenv("HARNESS_EXPERIMENTS", str(tmp_path / "experiments"))
     (cell_seed,) = expand_table("5b", "imagenet-short", seeds=1, cell="byol").cell_seeds
-    write(cell_seed.encoder, "done", results={"pretrain.online_top1": 62.25})
-    write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
+    write_record(cell_seed.encoder, "done", results={"pretrain.online_top1": 62.25})
+    write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
 
     Study(CHECKOUT / "experiments" / "accept.yaml", profile="imagenet").report()
 

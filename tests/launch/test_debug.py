@@ -54,18 +54,20 @@ def site(tmp_path: Path, data: Path) -> Site:
 
 @pytest.fixture
 def plan_cell(
-    planned: Planning, two_cells: TableSpec, tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path
+    plan_tables: Planning, two_cells: TableSpec, tiny_specs: tuple[PretrainSpec, LinearSpec], tmp_path: Path
 ) -> Planning:
     """Return a function that plans a short pretraining and its probe; `loss` is a line of a custom method."""
 
     def plan(loss: str = "") -> Plan:
-        subject = tiny[0]
+        subject = tiny_specs[0]
         if loss:
             objective = custom_method_spec(write_module_method(tmp_path, loss=loss)).objective
             subject = replace(subject, objective=objective).canonical()
-        probe = replace(tiny[1], subject=run_key(subject))
+        probe = replace(tiny_specs[1], subject=run_key(subject))
         cell = replace(two_cells.cell_seeds[0], encoder=subject, encoder_key=probe.subject)
-        return planned(replace(two_cells, cell_seeds=(replace(cell, evaluation=probe, evaluation_key=run_key(probe)),)))
+        return plan_tables(
+            replace(two_cells, cell_seeds=(replace(cell, evaluation=probe, evaluation_key=run_key(probe)),))
+        )
 
     return plan
 
@@ -83,7 +85,7 @@ def test_runs_train_on_the_gpu_if_there_is_one(
 
 
 @pytest.mark.slow
-def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
+def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, run_context: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
         with pytest.raises(StoppedBySignal):
@@ -96,7 +98,7 @@ def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunCon
     assert [sum(mentions(line, "done", run.kind) for line in said) for run in plan.runs] == [1, 1]
     write_specs(plan, alone := RunsFolder(site.home / "alone"))
     for key, record in site.runs.read_all(run.key for run in plan.runs).items():
-        expected = execute_run(key, replace(place, runs=str(alone.path)))
+        expected = execute_run(key, replace(run_context, runs=str(alone.path)))
         assert (record.state, record.output, record.results) == ("done", expected.output, expected.results)
 
 
@@ -113,10 +115,10 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
 
 @pytest.mark.soak
 def test_a_busy_run_is_continued_once_it_is_free(
-    plan_cell: Planning, site: Site, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+    plan_cell: Planning, site: Site, hold_run: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plan = plan_cell()
-    other = hold(plan.runs[0].key)
+    other = hold_run(plan.runs[0].key)
     monkeypatch.setattr(queue, "POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr(debug, "time", SimpleNamespace(monotonic=float, sleep=lambda _: other.release()))
     execute_in_process(plan, site, print)

@@ -96,10 +96,10 @@ def test_a_slow_loader_is_blamed_on_storage_or_cores(
 @pytest.mark.slow
 @pytest.mark.parametrize(("machine", "state"), [("cpu", "ok"), ("h100", "warn")])
 def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
-    machine: str, state: str, planned: Callable[..., Plan], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    machine: str, state: str, plan_tables: Callable[..., Plan], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prepare_dataset("places365-synthetic", tmp_path, lambda _: None)
-    plan = planned(expand_table("13", "laptop"))
+    plan = plan_tables(expand_table("13", "laptop"))
     plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine(machine, "here")))
     worker = Worker("node1", gpu=0, threads=8, actor=None)
     speed = LoaderSpeed(cold=300, warm=400, gpu_name="NVIDIA H100 80GB HBM3")
@@ -159,11 +159,11 @@ def test_a_node_that_cannot_compile_is_named_unless_compilation_is_off(
     profile: str,
     state: str,
     worker: Worker,
-    planned: Callable[..., Plan],
+    plan_tables: Callable[..., Plan],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    plan = planned(expand_table("5b", profile, seeds=1))
+    plan = plan_tables(expand_table("5b", profile, seeds=1))
     site = Site(home=tmp_path, data=tmp_path, tracking_uri="")
     if compiler:
         monkeypatch.setenv("CC", compiler)
@@ -181,14 +181,14 @@ def test_a_node_that_cannot_compile_is_named_unless_compilation_is_off(
 def test_scratch_that_is_no_local_disk_does_not_hide_slow_storage(
     file_system: str,
     worker: Worker,
-    planned: Callable[..., Plan],
+    plan_tables: Callable[..., Plan],
     data: Path,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("harness.launch.doctor.scratch.name_file_system", lambda _: file_system)
     site = Site(home=tmp_path, data=data, tracking_uri="", scratch=str(tmp_path))
-    (result,), copying_hosts = check_scratch([worker], planned(expand_table("5b", "laptop", seeds=1)), site)
+    (result,), copying_hosts = check_scratch([worker], plan_tables(expand_table("5b", "laptop", seeds=1)), site)
     assert (result.state, copying_hosts) == ("warn", set())
     assert mentions(result.found, file_system)
 

@@ -42,23 +42,23 @@ def seen(done: int, total: int, rate: float) -> RunProgress:
 
 
 @pytest.fixture
-def queue(planned: Planning, two_cells: TableSpec, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> RunQueue:
+def queue(plan_tables: Planning, two_cells: TableSpec, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> RunQueue:
     """Return a queue whose progress is shown without pauses."""
     monkeypatch.setattr(progress, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(progress, "RUNS_PER_SECOND", 1000)
     monkeypatch.setattr(progress, "MIN_PAUSE_S", 0.0)
     monkeypatch.setattr(progress, "MAX_SILENCE_S", 0.0)
-    return RunQueue(planned(two_cells), runs)
+    return RunQueue(plan_tables(two_cells), runs)
 
 
-def begin(queue: RunQueue, place: int, hold: Callable[[str], Attempt], written: RunProgress) -> None:
+def begin(queue: RunQueue, place: int, hold_run: Callable[[str], Attempt], written: RunProgress) -> None:
     run = queue.plan.runs[place]
     queue.take(run)
-    (hold(run.key).folder / "progress.json").write_text(json.dumps(asdict(written)))
+    (hold_run(run.key).folder / "progress.json").write_text(json.dumps(asdict(written)))
 
 
-def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: TableSpec) -> None:
-    run = planned(two_cells).runs[0]
+def test_fraction_and_remaining_time_of_a_run(plan_tables: Planning, two_cells: TableSpec) -> None:
+    run = plan_tables(two_cells).runs[0]
     interrupted = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
     assert (interrupted.fraction_done, interrupted.eta_s) == (0.75, 50.0)
     assert RunSnapshot(run, "diverged", seen(100, 400, 1.0)).fraction_done == 0.25
@@ -68,10 +68,10 @@ def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: Tabl
 
 
 def test_the_remaining_time_of_a_run_leaves_out_its_compilation(
-    planned: Planning, two_cells: TableSpec, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    plan_tables: Planning, two_cells: TableSpec, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.execution.run_observer.FILE_INTERVAL_S", 0.0)
-    run = planned(two_cells).runs[0]
+    run = plan_tables(two_cells).runs[0]
     observer = RunObserver(tmp_path, lambda: None)
     etas = []
     for done in (1, 5, 41):  # the first step takes 40 s, and each later step 0.5 s
@@ -118,9 +118,11 @@ def test_a_long_title_keeps_the_end_in_which_runs_differ(queue: RunQueue) -> Non
     assert len(row) == 80
 
 
-def test_a_status_is_one_line_that_prefers_runs_with_a_warning(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
-    begin(queue, 0, hold, replace(seen(200, 400, 2.0), diagnosis=Diagnosis("learning")))
-    begin(queue, 1, hold, replace(seen(100, 400, 2.0), diagnosis=DOUBTFUL))
+def test_a_status_is_one_line_that_prefers_runs_with_a_warning(
+    queue: RunQueue, hold_run: Callable[[str], Attempt]
+) -> None:
+    begin(queue, 0, hold_run, replace(seen(200, 400, 2.0), diagnosis=Diagnosis("learning")))
+    begin(queue, 1, hold_run, replace(seen(100, 400, 2.0), diagnosis=DOUBTFUL))
     said = SimpleQueue[str]()
     with Progress(queue, said.put):
         status = said.get()
@@ -156,15 +158,15 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     options: dict[str, Any],
     shown: float,
     hidden: float,
-    planned: Planning,
+    plan_tables: Planning,
     runs: RunsFolder,
-    hold: Callable[[str], Attempt],
+    hold_run: Callable[[str], Attempt],
 ) -> None:
     (table_spec,) = Study("byol", **options).resolved.requested
     cell_seed = table_spec.cell_seeds[0]
-    queue = RunQueue(planned(table_spec), runs)
+    queue = RunQueue(plan_tables(table_spec), runs)
     run = queue.left[cell_seed.evaluation_key]
-    attempt = hold(run.key)
+    attempt = hold_run(run.key)
     (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen(400, 400, 1.0))))
     choice = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [83.4]}
     said = list[str]()
@@ -177,9 +179,11 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     assert not mentions(line, hidden)
 
 
-def test_a_note_of_several_runs_is_said_once_while_they_run(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
+def test_a_note_of_several_runs_is_said_once_while_they_run(
+    queue: RunQueue, hold_run: Callable[[str], Attempt]
+) -> None:
     for place in (0, 1):
-        begin(queue, place, hold, replace(seen(1, 400, 1.0), notes=("not compiled",)))
+        begin(queue, place, hold_run, replace(seen(1, 400, 1.0), notes=("not compiled",)))
     said = SimpleQueue[str]()
     with Progress(queue, said.put):
         lines = [said.get() for _ in range(2)]  # the note and a status line
@@ -191,18 +195,18 @@ def test_a_note_of_several_runs_is_said_once_while_they_run(queue: RunQueue, hol
 
 @pytest.mark.parametrize("diagnosis", [Diagnosis("collapsed"), DOUBTFUL])
 def test_a_warning_is_repeated_when_its_run_ends(
-    diagnosis: Diagnosis, queue: RunQueue, hold: Callable[[str], Attempt]
+    diagnosis: Diagnosis, queue: RunQueue, hold_run: Callable[[str], Attempt]
 ) -> None:
-    begin(queue, 0, hold, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
+    begin(queue, 0, hold_run, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
     said = list[str]()
     with Progress(queue, said.append):
         queue.end(queue.plan.runs[0], "done")
     assert any(mentions(line, diagnosis.verdict, run_title(queue.plan.runs[0]), "1:05") for line in said)
 
 
-def test_a_divergence_names_its_nodes_and_how_to_repeat_it(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
+def test_a_divergence_names_its_nodes_and_how_to_repeat_it(queue: RunQueue, hold_run: Callable[[str], Attempt]) -> None:
     run = queue.plan.runs[0]
-    attempt = hold(run.key)
+    attempt = hold_run(run.key)
     attempt.end(replace(attempt.record, state="diverged", error="at step 17", environment={"nodes": ["n1", "n2"]}))
     said = list[str]()
     with Progress(queue, said.append):
@@ -226,11 +230,11 @@ def test_a_table_that_cannot_be_written_ends_no_run(queue: RunQueue) -> None:
 
 
 def test_a_terminal_keeps_only_the_warnings_and_the_summary(
-    queue: RunQueue, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+    queue: RunQueue, hold_run: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")  # rich then takes the output for a terminal
     for place, diagnosis in enumerate((Diagnosis("learning"), DOUBTFUL)):
-        begin(queue, place, hold, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
+        begin(queue, place, hold_run, replace(seen(400, 400, 1.0), diagnosis=diagnosis))
     drawn = threading.Event()
     monkeypatch.setattr("rich.live.Live.update", lambda *_: drawn.set())
     said = list[str]()

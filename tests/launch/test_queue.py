@@ -29,8 +29,8 @@ def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def queue(planned: Planning, two_cells: TableSpec, runs: RunsFolder) -> RunQueue:
-    return RunQueue(planned(two_cells), runs)
+def queue(plan_tables: Planning, two_cells: TableSpec, runs: RunsFolder) -> RunQueue:
+    return RunQueue(plan_tables(two_cells), runs)
 
 
 def take_ready(queue: RunQueue) -> list[PlannedRun]:
@@ -65,11 +65,11 @@ def test_an_encoder_without_a_result_is_not_evaluated(queue: RunQueue, end: str,
 
 @pytest.mark.parametrize(("end", "is_chosen"), [("done", True), ("diverged", True), ("failed", False)])
 def test_a_choice_needs_an_outcome_of_every_candidate(
-    planned: Planning, runs: RunsFolder, end: str, is_chosen: bool
+    plan_tables: Planning, runs: RunsFolder, end: str, is_chosen: bool
 ) -> None:
     table = expand_table("8", "laptop", seeds=1, cell="byol")
     cell_seed = table.cell_seeds[0]
-    queue = RunQueue(planned(table), runs)
+    queue = RunQueue(plan_tables(table), runs)
     (pretraining,) = take_ready(queue)
     queue.end(pretraining, "done")
     *others, last = take_ready(queue)
@@ -88,13 +88,13 @@ def test_a_run_that_is_put_back_keeps_its_place(queue: RunQueue) -> None:
 
 
 def test_probes_of_the_same_features_are_taken_together(
-    planned: Planning, runs: RunsFolder, write: Callable[..., Record]
+    plan_tables: Planning, runs: RunsFolder, write_record: Callable[..., Record]
 ) -> None:
     table = expand_table("7", "laptop", seeds=1)
     for cell_seed in table.cell_seeds:
         if cell_seed.pretraining:
-            write(cell_seed.encoder, "done")
-    queue = RunQueue(planned(table), runs)
+            write_record(cell_seed.encoder, "done")
+    queue = RunQueue(plan_tables(table), runs)
     groups = [queue.take(run) for run in queue.list_ready()]
     assert max(map(len, groups)) > 1
     assert sum(map(len, groups)) == len(queue.left)
@@ -102,26 +102,26 @@ def test_probes_of_the_same_features_are_taken_together(
         assert len({run.spec.shared_features for run in group}) == 1
 
 
-def test_the_run_of_another_command_is_waited_for(queue: RunQueue, hold: Holding) -> None:
+def test_the_run_of_another_command_is_waited_for(queue: RunQueue, hold_run: Holding) -> None:
     byol = queue.plan.runs[0]
-    other = hold(byol.key)
+    other = hold_run(byol.key)
     assert byol not in take_ready(queue)
     assert byol.key in queue.list_running()
     end_attempt(other, "done")
     assert take_ready(queue) == [find_probe(queue, byol)]
 
 
-def test_the_run_of_a_command_that_has_ended_is_continued(queue: RunQueue, hold: Holding) -> None:
+def test_the_run_of_a_command_that_has_ended_is_continued(queue: RunQueue, hold_run: Holding) -> None:
     byol = queue.plan.runs[0]
-    other = hold(byol.key)
+    other = hold_run(byol.key)
     take_ready(queue)
     other.release()
     assert take_ready(queue) == [byol]
 
 
-def test_a_run_that_has_failed_in_another_command_is_tried_here(queue: RunQueue, hold: Holding) -> None:
+def test_a_run_that_has_failed_in_another_command_is_tried_here(queue: RunQueue, hold_run: Holding) -> None:
     byol = queue.plan.runs[0]
-    end_attempt(hold(byol.key), "failed")
+    end_attempt(hold_run(byol.key), "failed")
     assert byol in take_ready(queue)
 
 
@@ -141,9 +141,9 @@ def test_a_full_disk_is_not_waited_for(queue: RunQueue, monkeypatch: pytest.Monk
     assert all("quota" in error for error in queue.errors.values())
 
 
-def test_the_record_of_a_dead_run_gets_the_reason(queue: RunQueue, hold: Holding, runs: RunsFolder) -> None:
+def test_the_record_of_a_dead_run_gets_the_reason(queue: RunQueue, hold_run: Holding, runs: RunsFolder) -> None:
     byol, *_ = take_ready(queue)
-    hold(byol.key).release()
+    hold_run(byol.key).release()
     queue.fail(byol, "its process died")
     record = runs.read(byol.key)
     assert (record.state, record.error) == ("failed", "its process died")
@@ -157,10 +157,10 @@ def progress_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("is_put_back", [True, False], ids=["the run stops", "the command ends first"])
 def test_only_a_new_checkpoint_is_progress_of_a_job(
-    queue: RunQueue, hold: Holding, progress_file: Path, is_put_back: bool
+    queue: RunQueue, hold_run: Holding, progress_file: Path, is_put_back: bool
 ) -> None:
     run = queue.plan.runs[0]
-    attempt = hold(run.key)
+    attempt = hold_run(run.key)
     checkpoints = attempt.folder / "checkpoints"
     checkpoints.mkdir()
     (checkpoints / "checkpoint-000000007.pt").touch()

@@ -167,13 +167,15 @@ def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyP
     assert min(errors.values()) > 1e5 * TOLERANCE
 
 
-def test_linear_evaluation_follows_the_released_code(tiny: tuple[PretrainSpec, LinearSpec], digits: Dataset) -> None:
+def test_linear_evaluation_follows_the_released_code(
+    tiny_specs: tuple[PretrainSpec, LinearSpec], digits: Dataset
+) -> None:
     encoder = ResNet("narrow")
     use_same_padding(encoder)
     tensors = released_tensors("online30") | released_tensors("stats30")
     encoder.load_state_dict({name: tensors[f"encoder.{name}"] for name in encoder.state_dict()})
     spec = replace(
-        tiny[1], learning_rates=(SETTINGS["linear_lr"],), momentum=SETTINGS["linear_momentum"], batch_size=BATCH
+        tiny_specs[1], learning_rates=(SETTINGS["linear_lr"],), momentum=SETTINGS["linear_momentum"], batch_size=BATCH
     )
     task = LinearProbe(spec, encoder, digits, Ranks.split(BATCH))
     task.close()  # the batches are those of the released code

@@ -341,19 +341,19 @@ def a100() -> Machine:
 
 
 def test_speed_is_all_operations_divided_by_all_device_time(
-    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
+    runs: RunsFolder, write_record: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     first, second, _ = two_cells.cell_seeds
     flops = [cell_seed.encoder.workload(read_network_costs(), {}).flops for cell_seed in (first, second)]
-    write(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
-    write(second.encoder, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
+    write_record(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
+    write_record(second.encoder, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
     found = measured_speeds(runs, a100)
     assert list(found) == [WorkloadShape("pretrain", "resnet_tiny_x1", 16)]
     speed = found[WorkloadShape("pretrain", "resnet_tiny_x1", 16)]
     assert speed.runs == 2
     assert speed.tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
     write_spec(runs, first.encoder)
-    write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
+    write_record(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
     one = measured_speeds(runs, a100)[WorkloadShape("linear", "resnet_tiny_x1", 16)]
     assert one.tflops == pytest.approx(
         first.evaluation.workload(read_network_costs(), two_cells.encoders()).flops / 2 / 1e12, rel=1e-12
@@ -361,12 +361,12 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 
 
 def test_the_time_for_compiling_is_not_extrapolated(
-    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
+    runs: RunsFolder, write_record: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
     subject = two_cells.cell_seeds[0].encoder
     assert isinstance(subject, PretrainSpec)
-    write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
+    write_record(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
     assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
         2 / 3600
     )
@@ -374,24 +374,24 @@ def test_the_time_for_compiling_is_not_extrapolated(
 
 @pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
 def test_only_completed_runs_count(
-    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine, state: str
+    runs: RunsFolder, write_record: Writing, two_cells: TableSpec, a100: Machine, state: str
 ) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
-    write(two_cells.cell_seeds[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
+    write_record(two_cells.cell_seeds[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
     assert measured_speeds(runs, a100) == {}
 
 
 def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
-    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
+    runs: RunsFolder, write_record: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     first, second, third = two_cells.cell_seeds
     subject = first.encoder
     assert isinstance(subject, PretrainSpec)
-    write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
-    write(second.encoder, "done", cost={}, **ON_A100)
+    write_record(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
+    write_record(second.encoder, "done", cost={}, **ON_A100)
     odd = replace(subject, model=replace(subject.model, encoder="removed"))
-    write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
-    write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
+    write_record(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
+    write_record(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
     damaged = runs.attempt_folder("0" * 16) / "record.json"
     damaged.parent.mkdir()
     damaged.write_text("{")
@@ -399,32 +399,32 @@ def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
     assert set(measured_speeds(runs, find_machine("h200", "here"))) == {WorkloadShape("pretrain", "resnet_tiny_x1", 16)}
 
 
-def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells: TableSpec) -> None:
+def test_device_time_is_in_core_seconds_or_gpu_seconds(write_record: Writing, two_cells: TableSpec) -> None:
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
-    cpu = write(two_cells.cell_seeds[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
-    gpu = write(two_cells.cell_seeds[0].encoder, "done", **ON_A100, **spent)
+    cpu = write_record(two_cells.cell_seeds[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
+    gpu = write_record(two_cells.cell_seeds[0].encoder, "done", **ON_A100, **spent)
     assert device_seconds(cpu, find_machine("cpu", "here")) == 24
     assert device_seconds(gpu, find_machine("a100", "here")) == 8
     assert device_seconds(gpu, find_machine("cpu", "here")) == 0
 
 
-def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: TableSpec, a100: Machine) -> None:
+def test_the_time_of_a_shared_pass_counts_in_full(write_record: Writing, two_cells: TableSpec, a100: Machine) -> None:
     """Check that if evaluations are trained together, the whole training time counts for each of them.
 
     An evaluation that is trained alone takes about as long.
     """
     spent = {"worker_s": 4.0, "companions_worker_s": 8.0}
-    assert device_seconds(write(two_cells.cell_seeds[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
+    assert device_seconds(write_record(two_cells.cell_seeds[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
 
 
 @pytest.mark.slow
 def test_executed_runs_are_planned_at_the_time_they_took(
-    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
+    runs: RunsFolder, run_context: RunContext, tiny_specs: tuple[PretrainSpec, LinearSpec]
 ) -> None:
-    subject, evaluation = tiny
+    subject, evaluation = tiny_specs
     took = {}
     for spec in (subject, evaluation):
-        spent = execute_run(write_spec(runs, spec), place).cost
+        spent = execute_run(write_spec(runs, spec), run_context).cost
         took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.is_pretraining else 0)
     cpu = find_machine("cpu", "here")
     scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
@@ -434,20 +434,20 @@ def test_executed_runs_are_planned_at_the_time_they_took(
         assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
 
 
-def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: TableSpec, a100: Machine) -> None:
+def test_runs_that_share_a_gpu_share_its_time(write_record: Writing, two_cells: TableSpec, a100: Machine) -> None:
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
-    record = write(two_cells.cell_seeds[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
+    record = write_record(two_cells.cell_seeds[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
     assert device_seconds(record, a100) == 900
 
 
 def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
-    runs: RunsFolder, write: Writing, two_cells: TableSpec, a100: Machine
+    runs: RunsFolder, write_record: Writing, two_cells: TableSpec, a100: Machine
 ) -> None:
     subjects = [cell_seed.encoder for cell_seed in two_cells.cell_seeds[:2]]
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
         write_spec(smoke_test, spec)
-        smoke_test.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
+        smoke_test.write(write_record(spec, "done", cost={"update_s": seconds}, **ON_A100))
     (speed,) = measured_speeds(runs, a100).values()
     flops = sum(
         spec.workload(read_network_costs(), {}).flops / spec.updates
@@ -457,22 +457,26 @@ def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 
 
-def test_a_smoke_tested_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
+def test_a_smoke_tested_logistic_regression_has_no_speed(
+    runs: RunsFolder, write_record: Writing, a100: Machine
+) -> None:
     cell_seed = expand_table("3", "laptop", 1, "linear_byol_pets").cell_seeds[0]
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec in (cell_seed.encoder, cell_seed.evaluation):
         write_spec(smoke_test, spec)
-    smoke_test.write(write(cell_seed.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
+    smoke_test.write(write_record(cell_seed.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 
-def test_a_smoke_tested_probe_on_cached_features_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
+def test_a_smoke_tested_probe_on_cached_features_has_no_speed(
+    runs: RunsFolder, write_record: Writing, a100: Machine
+) -> None:
     cell_seed = expand_table("5b", "laptop", 1, "byol").cell_seeds[0]
     probe = replace(cell_seed.evaluation, augment=False)
     smoke_test = RunsFolder(runs.path.parent / SMOKE_TEST_FOLDER / "runs")
     for spec in (cell_seed.encoder, probe):
         write_spec(smoke_test, spec)
-    smoke_test.write(write(probe, "done", cost={"update_s": 1.0}, **ON_A100))
+    smoke_test.write(write_record(probe, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}
 
 

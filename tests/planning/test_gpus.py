@@ -39,8 +39,8 @@ def site(tmp_path: Path) -> Site:
 
 
 @pytest.fixture
-def table5b(planned: Planner) -> Plan:
-    return planned(expand_table("5b", "imagenet"))
+def table5b(plan_tables: Planner) -> Plan:
+    return plan_tables(expand_table("5b", "imagenet"))
 
 
 def by_kind(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, set[Resources]]:
@@ -97,24 +97,24 @@ def test_the_memory_of_the_planned_machine_counts_if_no_node_reports_its_own(tab
     assert widths(plan, site, ClusterGpus(64))["pretrain"] == {16}
 
 
-def test_few_runs_divide_the_cluster_but_keep_32_images_on_a_gpu(planned: Planner, site: Site) -> None:
-    plan = planned(expand_table("5b", "imagenet", cell="byol"))
+def test_few_runs_divide_the_cluster_but_keep_32_images_on_a_gpu(plan_tables: Planner, site: Site) -> None:
+    plan = plan_tables(expand_table("5b", "imagenet", cell="byol"))
     assert widths(plan, site, ClusterGpus(64, 80)) == {"pretrain": {16}, "linear": {16}}
     assert widths(plan, site, ClusterGpus(4096, 80)) == {"pretrain": {4096 // 32}, "linear": {1024 // 32}}
 
 
-def test_small_runs_do_not_block_multi_gpu_pretraining(planned: Planner, site: Site) -> None:
-    plan = planned(expand_table("16", "imagenet"))  # its small batches would fit on one GPU
+def test_small_runs_do_not_block_multi_gpu_pretraining(plan_tables: Planner, site: Site) -> None:
+    plan = plan_tables(expand_table("16", "imagenet"))  # its small batches would fit on one GPU
     assert widths(plan, site, ClusterGpus(8, 80)) == {"pretrain": {8}, "linear": {8}}
 
 
-def test_many_evaluations_get_one_gpu_each(planned: Planner, site: Site) -> None:
-    plan = planned(expand_table("2a", "imagenet"))
+def test_many_evaluations_get_one_gpu_each(plan_tables: Planner, site: Site) -> None:
+    plan = plan_tables(expand_table("2a", "imagenet"))
     assert widths(plan, site, ClusterGpus(64, 80)) == {"pretrain": {32}, "finetune": {1}, "choice": {1}}
 
 
-def test_a_run_stays_on_one_node_if_it_fits_there(planned: Planner, site: Site) -> None:
-    plan = planned(expand_table("5b", "imagenet", cell="byol"))
+def test_a_run_stays_on_one_node_if_it_fits_there(plan_tables: Planner, site: Site) -> None:
+    plan = plan_tables(expand_table("5b", "imagenet", cell="byol"))
     assert widths(plan, site, ClusterGpus(24, 141, per_node=6))["pretrain"] == {4}
     assert widths(plan, site, ClusterGpus(24, 80, per_node=6))["pretrain"] == {8}
 
@@ -128,11 +128,11 @@ def test_a_requeued_table_keeps_its_numbers_of_gpus_to_the_last_run(table5b: Pla
 
 
 def test_a_cell_that_is_added_to_a_finished_table_gets_the_idle_gpus(
-    planned: Planner, table5b: Plan, site: Site
+    plan_tables: Planner, table5b: Plan, site: Site
 ) -> None:
     gpus = ClusterGpus(64, 80)
     (whole,) = table5b.table_specs
-    choose_resources(planned(whole.with_cells(set(whole.cells) - {"simclr"})), site, gpus)
+    choose_resources(plan_tables(whole.with_cells(set(whole.cells) - {"simclr"})), site, gpus)
     added = finish(table5b, lambda run: run.cells != ("table5b:simclr",))
     assert widths(added, site, gpus) == {"pretrain": {16}, "linear": {16}}
 
@@ -141,11 +141,11 @@ def test_a_cell_that_is_added_to_a_finished_table_gets_the_idle_gpus(
     ("state", "world", "workers"), [("running", 32, 32), ("failed", 32, 8), ("running", 128, 8), ("running", 2, 8)]
 )
 def test_a_begun_run_keeps_its_number_of_gpus_if_it_can(
-    planned: Planner, write: Callable[..., Record], site: Site, state: str, world: int, workers: int
+    plan_tables: Planner, write_record: Callable[..., Record], site: Site, state: str, world: int, workers: int
 ) -> None:
     table = expand_table("5b", "imagenet")
-    key = write(table.cell_seeds[0].encoder, state, environment={"device": "NVIDIA H200", "world": world}).key
-    assert predict_resources(planned(table), site, ClusterGpus(64, 80))[key].workers == workers
+    key = write_record(table.cell_seeds[0].encoder, state, environment={"device": "NVIDIA H200", "world": world}).key
+    assert predict_resources(plan_tables(table), site, ClusterGpus(64, 80))[key].workers == workers
 
 
 def test_a_smoke_test_gets_the_resources_of_the_full_runs(table5b: Plan, site: Site) -> None:
@@ -161,16 +161,16 @@ def test_a_smoke_test_gets_the_resources_of_the_full_runs(table5b: Plan, site: S
 
 
 @pytest.mark.parametrize("count", [1, 64])
-def test_small_runs_get_one_whole_gpu_unless_a_share_is_asked_for(planned: Planner, site: Site, count: int) -> None:
-    plan = planned(expand_table("5b", "laptop", seeds=1))
+def test_small_runs_get_one_whole_gpu_unless_a_share_is_asked_for(plan_tables: Planner, site: Site, count: int) -> None:
+    plan = plan_tables(expand_table("5b", "laptop", seeds=1))
     gpus = ClusterGpus(count, 80, cores_per_gpu=8)
     assert set(predict_resources(plan, site, gpus).values()) == {Resources(workers=1, cpus=8, gpu=1.0, compiles=False)}
     shared = predict_resources(plan, replace(site, gpu_share=0.25), gpus)
     assert set(shared.values()) == {Resources(workers=1, cpus=2, gpu=0.25, compiles=False)}
 
 
-def test_short_runs_are_neither_compiled_nor_checked(planned: Planner, site: Site) -> None:
-    plan = planned(expand_table("5b", "cifar10", seeds=1, cell="byol"))
+def test_short_runs_are_neither_compiled_nor_checked(plan_tables: Planner, site: Site) -> None:
+    plan = plan_tables(expand_table("5b", "cifar10", seeds=1, cell="byol"))
     pretraining, probe = (run.key for run in plan.runs[:2])
     gpus = ClusterGpus(1, 80)
     resources = predict_resources(plan, site, gpus)
@@ -192,26 +192,28 @@ def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: s
 
 
 @pytest.mark.parametrize("count", [0, 8])
-def test_harness_devices_applies_to_all_runs_but_small_evaluations(planned: Planner, site: Site, count: int) -> None:
+def test_harness_devices_applies_to_all_runs_but_small_evaluations(
+    plan_tables: Planner, site: Site, count: int
+) -> None:
     site = replace(site, devices=2)
     gpus = ClusterGpus(count)
-    assert widths(planned(expand_table("5b", "laptop", 1)), site, gpus) == {"pretrain": {2}, "linear": {1}}
-    semi_supervised = planned(expand_table("2a", "imagenet"))
+    assert widths(plan_tables(expand_table("5b", "laptop", 1)), site, gpus) == {"pretrain": {2}, "linear": {1}}
+    semi_supervised = plan_tables(expand_table("2a", "imagenet"))
     assert widths(semi_supervised, site, gpus) == {"pretrain": {2}, "finetune": {2}, "choice": {1}}
-    assert widths(planned(expand_table("4a", "imagenet", 1)), site, gpus)["choice"] == {2}, "this choice trains"
+    assert widths(plan_tables(expand_table("4a", "imagenet", 1)), site, gpus)["choice"] == {2}, "this choice trains"
 
 
-def test_bfloat16_is_refused_if_one_gpu_lacks_it(planned: Planner, table5b: Plan, site: Site) -> None:
+def test_bfloat16_is_refused_if_one_gpu_lacks_it(plan_tables: Planner, table5b: Plan, site: Site) -> None:
     gpus = summarize_gpus([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16_KEY: 8.0}])
     with pytest.raises(ConfigError, match="PRECISION=float16"):
         predict_resources(table5b, site, gpus)
-    assert predict_resources(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), site, gpus)
+    assert predict_resources(plan_tables(expand_table("5b", "laptop", seeds=1, cell="byol")), site, gpus)
 
 
 def test_a_lone_training_gets_the_cores_and_keeps_their_number(
-    planned: Planner, write: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
+    plan_tables: Planner, write_record: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lone = planned(expand_experiment(Experiment(name="lone", recipe="byol_r50_300ep", values="recipe"), "laptop"))
+    lone = plan_tables(expand_experiment(Experiment(name="lone", recipe="byol_r50_300ep", values="recipe"), "laptop"))
 
     def list_threads(plan: Plan, cores: int) -> dict[str, int]:
         resources = choose_resources(plan, site, summarize_gpus([{"CPU": cores}]))
@@ -221,10 +223,13 @@ def test_a_lone_training_gets_the_cores_and_keeps_their_number(
     assert list_threads(lone, 8) == {"pretrain": 2, "linear": 2}
     monkeypatch.delenv("OMP_NUM_THREADS")
     assert list_threads(lone, 8) == {"pretrain": 8, "linear": 4}
-    write(lone.runs[0].spec, "running", environment={"device": "cpu", "threads": 8})
+    write_record(lone.runs[0].spec, "running", environment={"device": "cpu", "threads": 8})
     assert list_threads(lone, 32) == {"pretrain": 8, "linear": 16}
     assert list_threads(lone, 1) == {"pretrain": 1, "linear": 1}
-    assert list_threads(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), 8) == {"pretrain": 1, "linear": 1}
+    assert list_threads(plan_tables(expand_table("5b", "laptop", seeds=1, cell="byol")), 8) == {
+        "pretrain": 1,
+        "linear": 1,
+    }
 
 
 def test_a_cluster_is_described_by_its_weakest_nodes() -> None:
@@ -247,12 +252,14 @@ def test_a_node_reports_its_smallest_memory_and_its_old_gpus() -> None:
 
 
 def test_scoring_a_classifier_again_takes_one_gpu_and_little_time(
-    table5b: Plan, runs: RunsFolder, write: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
+    table5b: Plan, runs: RunsFolder, write_record: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     trained = table5b.runs[0]
     name = "dataset:imagenet:1:official:original"
     monkeypatch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: {f"{name}:test": "corrected"})
-    write(trained.spec, "done", results={"pretrain.online_top1": 14.0}, inputs={f"{name}:train": "a", "scored": "b"})
+    write_record(
+        trained.spec, "done", results={"pretrain.online_top1": 14.0}, inputs={f"{name}:train": "a", "scored": "b"}
+    )
     without_classifier = make_plan(table5b.table_specs, runs, table5b.speeds)
     (runs.attempt_folder(trained.key) / CLASSIFIER_FILE).touch()
     plan = make_plan(table5b.table_specs, runs, table5b.speeds)

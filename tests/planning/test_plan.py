@@ -39,8 +39,10 @@ def statuses(plan: Plan, cell: str) -> tuple[str, ...]:
     return tuple(run.status for run in plan.runs if f"table5b:{cell}" in run.cells)
 
 
-def test_pretrainings_come_first_and_untrained_encoders_need_no_run(planned: Planning, two_cells: TableSpec) -> None:
-    plan = planned(two_cells)
+def test_pretrainings_come_first_and_untrained_encoders_need_no_run(
+    plan_tables: Planning, two_cells: TableSpec
+) -> None:
+    plan = plan_tables(two_cells)
     assert plan.missing == plan.runs
     assert [run.kind for run in plan.runs] == ["pretrain"] * 2 + ["linear"] * 3
     assert statuses(plan, "untrained") == ("missing",)
@@ -57,72 +59,74 @@ def test_pretrainings_come_first_and_untrained_encoders_need_no_run(planned: Pla
     ],
 )
 def test_the_record_decides_whether_a_run_is_repeated(
-    planned: Planning, write: Writing, two_cells: TableSpec, state: str, status: str, finished: bool
+    plan_tables: Planning, write_record: Writing, two_cells: TableSpec, state: str, status: str, finished: bool
 ) -> None:
-    write(two_cells.cell_seeds[0].evaluation, state)
-    run = next(run for run in planned(two_cells).runs if run.key == two_cells.cell_seeds[0].evaluation_key)
+    write_record(two_cells.cell_seeds[0].evaluation, state)
+    run = next(run for run in plan_tables(two_cells).runs if run.key == two_cells.cell_seeds[0].evaluation_key)
     assert (run.status, run.finished) == (status, finished)
-    assert (run in planned(two_cells).missing) is not finished
+    assert (run in plan_tables(two_cells).missing) is not finished
 
 
-def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: Writing, two_cells: TableSpec) -> None:
-    write(two_cells.cell_seeds[0].encoder, "diverged")
-    plan = planned(two_cells)
+def test_evaluations_of_a_diverged_run_have_diverged(
+    plan_tables: Planning, write_record: Writing, two_cells: TableSpec
+) -> None:
+    write_record(two_cells.cell_seeds[0].encoder, "diverged")
+    plan = plan_tables(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
     assert statuses(plan, "simclr") == ("missing", "missing")
 
 
 def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
-    write: Writing, two_cells: TableSpec, runs: RunsFolder
+    write_record: Writing, two_cells: TableSpec, runs: RunsFolder
 ) -> None:
     spec = two_cells.cell_seeds[0].encoder
-    record = write(spec, "stopped")
+    record = write_record(spec, "stopped")
     runs.write(replace(record, rivals="mine:byol:0"))
     found = [read_status(runs, record.key, spec, rivals=rivals) for rivals in ("mine:byol:0", "other:byol:0", "")]
     assert found == ["stopped", "interrupted", "interrupted"]
 
 
 def test_reading_the_status_writes_nothing(
-    planned: Planning, two_cells: TableSpec, runs: RunsFolder, hold: Callable[[str], Attempt]
+    plan_tables: Planning, two_cells: TableSpec, runs: RunsFolder, hold_run: Callable[[str], Attempt]
 ) -> None:
-    lease = hold(two_cells.cell_seeds[0].encoder_key).folder / "lease.json"
+    lease = hold_run(two_cells.cell_seeds[0].encoder_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
 
     def times() -> dict[Path, int]:
         return {path: path.stat().st_mtime_ns for path in (runs.path, *runs.path.rglob("*"))}
 
     before = times()
-    assert statuses(planned(two_cells), "byol") == ("running", "missing")
+    assert statuses(plan_tables(two_cells), "byol") == ("running", "missing")
     assert times() == before
 
 
-def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writing) -> None:
+def test_a_choice_diverges_with_its_subject_only(plan_tables: Planning, write_record: Writing) -> None:
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
-    assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
+    assert [run.kind for run in plan_tables(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
     cell_seed = cell.cell_seeds[0]
-    write(cell_seed.encoder, "done")
-    write(cell_seed.candidates[0], "diverged")
-    assert [run.status for run in planned(cell).runs] == ["done", "diverged", "missing", "missing"]
-    write(cell_seed.encoder, "diverged")
-    assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
+    write_record(cell_seed.encoder, "done")
+    write_record(cell_seed.candidates[0], "diverged")
+    assert [run.status for run in plan_tables(cell).runs] == ["done", "diverged", "missing", "missing"]
+    write_record(cell_seed.encoder, "diverged")
+    assert [run.status for run in plan_tables(cell).runs] == ["diverged"] * 4
 
 
-def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: TableSpec) -> None:
+def test_a_run_in_two_tables_is_planned_once(plan_tables: Planning, two_cells: TableSpec) -> None:
     cell_seeds = tuple(replace(cell_seed, table="21") for cell_seed in two_cells.cell_seeds)
     other = replace(two_cells, experiment=read_table("21"), cell_seeds=cell_seeds)
-    alone = planned(two_cells)
-    both = planned(two_cells, other)
+    alone = plan_tables(two_cells)
+    both = plan_tables(two_cells, other)
     assert [run.key for run in both.runs] == [run.key for run in alone.runs]
     assert (alone.runs_saved_by_sharing, both.runs_saved_by_sharing) == (0, 5)
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
 @pytest.mark.slow
-def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Planning, write: Writing) -> None:
+def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(plan_tables: Planning, write_record: Writing) -> None:
     table = expand_table("3", "laptop", 1)
     cell = next(cell_seed for cell_seed in table.cell_seeds if cell_seed.cell == "linear_byol_dtd")
-    write(cell.evaluation, "done")
-    whole = planned(table)
+    write_record(cell.evaluation, "done")
+    whole = plan_tables(table)
     rest = whole.without_datasets({"dtd-synthetic", "pets-synthetic"})
     gone = [run for run in whole.runs if run not in rest.runs]
     assert {run.dataset for run in gone} == {"dtd-synthetic", "pets-synthetic"}
@@ -131,16 +135,16 @@ def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Plannin
     assert rest.runs_saved_by_sharing == whole.runs_saved_by_sharing
 
 
-def test_runs_go_seed_by_seed(planned: Planning) -> None:
+def test_runs_go_seed_by_seed(plan_tables: Planning) -> None:
     """Check that the place of a seed in its table counts, and that the first encoders are probed at once."""
     table = expand_experiment(replace(read_table("5b"), seeds=(1, 0)), "imagenet")
-    plan = planned(table.with_cells(("byol", "simclr")))
+    plan = plan_tables(table.with_cells(("byol", "simclr")))
     assert [run.seed for run in plan.runs] == [1] * 4 + [0] * 4
     assert [run.kind for run in plan.runs] == ["pretrain", "linear"] * 2 + ["pretrain"] * 2 + ["linear"] * 2
 
 
-def test_shared_runs_come_before_all_that_need_them(planned: Planning) -> None:
-    plan = planned(*(expand_table(table, "imagenet") for table in ("11", "2a", "5b", "1a", "19")))
+def test_shared_runs_come_before_all_that_need_them(plan_tables: Planning) -> None:
+    plan = plan_tables(*(expand_table(table, "imagenet") for table in ("11", "2a", "5b", "1a", "19")))
     places = {run.key: place for place, run in enumerate(plan.runs)}
     assert all(places.get(key, -1) < places[run.key] for run in plan.runs for key in run.spec.needs)
 

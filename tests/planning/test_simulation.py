@@ -162,8 +162,8 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
 
 @pytest.mark.slow
 @pytest.mark.parametrize("gpus", soak_except([1, 7, 64], 7))
-def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
-    todo = planned(
+def test_the_largest_disk_space(plan_tables: Callable[..., Plan], gpus: int) -> None:
+    todo = plan_tables(
         expand_table("2a", "imagenet"),
         expand_table("4a", "imagenet"),
         expand_table("3", "imagenet", cell="linear_byol_pets"),
@@ -175,8 +175,8 @@ def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None
     assert kept_disk_bytes(todo) == on_disk(todo, times, max(end for _, end in times.values())) < peak
 
 
-def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
-    todo = planned(expand_table("2b", "imagenet")).missing
+def test_few_networks_wait_for_a_choice(plan_tables: Callable[..., Plan]) -> None:
+    todo = plan_tables(expand_table("2b", "imagenet")).missing
     assert len({run.key for run in todo if run.kind == "choice"}) > 1
     networks = [run.cost.kept_bytes for run in todo if run.spec.is_candidate]
     assert simulate_schedule(todo).peak_disk_bytes - kept_disk_bytes(todo) < sum(networks) / 2

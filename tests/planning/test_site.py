@@ -213,13 +213,13 @@ def test_unusable_folders_are_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("command", ["run byol --set epochs=1 --seeds 1 --evaluate none", "evaluate weights.pth"])
 def test_storage_without_hard_links_is_refused_before_any_run(
-    command: str, elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    command: str, outside_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     torch.save(ResNet("resnet_tiny").state_dict(), "weights.pth")
     monkeypatch.setattr(os, "link", mock.Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
     assert main([*command.split(), "--debug"]) == 2
-    assert mentions(capsys.readouterr().err, f"HARNESS_HOME={elsewhere}", "Operation not permitted")
-    assert os.listdir(elsewhere) == ["weights.pth"]
+    assert mentions(capsys.readouterr().err, f"HARNESS_HOME={outside_checkout}", "Operation not permitted")
+    assert os.listdir(outside_checkout) == ["weights.pth"]
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])

@@ -40,5 +40,7 @@ def cheap_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Chea
 
 
 @pytest.fixture
-def workspace(cheap_runs: CheapRuns, without_mlflow: None, drawn: object, tmp_path: Path, data: Path) -> Workspace:
+def workspace(
+    cheap_runs: CheapRuns, without_mlflow: None, drawn_figures: object, tmp_path: Path, data: Path
+) -> Workspace:
     return Workspace(tmp_path / "checkout", data / "digits")

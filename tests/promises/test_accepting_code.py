@@ -62,7 +62,7 @@ def test_accepted_results_stay_unchanged_until_the_next_edit(workspace: Workspac
     assert REASON not in read_notes(workspace), "a repeated run has no acceptance"
 
 
-@pytest.mark.usefixtures("cheap_runs", "drawn")
+@pytest.mark.usefixtures("cheap_runs", "drawn_figures")
 def test_both_digests_and_the_reason_are_shown_from_every_source(tmp_path: Path, data: Path) -> None:
     workspace = Workspace(tmp_path / "checkout", data / "digits")  # the fixture would turn off MLflow
     workspace.do(TRAINING)

@@ -31,7 +31,7 @@ RATES = ["--grid", "optimizer.base_lr=0.2,0.4"]
 
 @pytest.fixture
 def runs(project: Path) -> RunsFolder:
-    """Let `write` put its records into the project's results directory."""
+    """Let `write_record` put its records into the project's results directory."""
     return RunsFolder(project / "home" / "runs")
 
 
@@ -56,13 +56,13 @@ def test_wrong_test_labels_change_only_the_test_result() -> None:
 
 
 @pytest.mark.slow
-def test_only_the_best_cell_shows_its_test_result(write: Callable[..., Record]) -> None:
+def test_only_the_best_cell_shows_its_test_result(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, *RATES, "--seeds", "2", "--name", "mine"])
     low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
-    finish(write, "mine", {low: 50.0, high: 80.0})
+    finish(write_record, "mine", {low: 50.0, high: 80.0})
     assert main(["report", "mine"]) == 0
     assert list_numbers("mine") == [(low, VALID_TOP1, 50.5), (high, VALID_TOP1, 80.5)], "nothing has won yet"
-    finish(write, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
+    finish(write_record, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
     assert main(["report", "mine"]) == 0
     numbers = list_numbers("mine")
     assert [value for _, metric, value in numbers if metric == VALID_TOP1] == [50.5, 70.5, 60.5, 80.5]
@@ -70,9 +70,9 @@ def test_only_the_best_cell_shows_its_test_result(write: Callable[..., Record]) 
 
 
 @pytest.mark.slow
-def test_no_file_contains_hidden_test_results(write: Callable[..., Record]) -> None:
+def test_no_file_contains_hidden_test_results(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
-    finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
+    finish(write_record, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
     assert main(["report", "mine"]) == 0
     folder = Path("home/experiments/mine/laptop")
     for name in ("index.html", "mine.csv", "mine.details.csv", "mine.md", "mine.tex", "mine.numbers.tex"):
@@ -86,14 +86,16 @@ def test_no_file_contains_hidden_test_results(write: Callable[..., Record]) -> N
 
 
 @pytest.mark.parametrize("metric", ["pretrain.online_top1", "pretrain.top1", "pretrain.top5"])
-def test_only_the_best_cell_shows_the_test_score_of_its_pretraining(write: Callable[..., Record], metric: str) -> None:
+def test_only_the_best_cell_shows_the_test_score_of_its_pretraining(
+    write_record: Callable[..., Record], metric: str
+) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
     for cell_seed in expand_table("mine", "laptop").cell_seeds:
         if cell_seed.pretraining:
             choice = {"metric": VALID_TOP1, "candidates": ["a"], "chosen": "a"}
             score = 100 * cell_seed.pretraining.objective.tau_base
-            write(cell_seed.encoder, "done", results={metric: 100 - score})
-            write(cell_seed.evaluation, "done", results={TOP1: score}, selection=choice | {"scores": [score]})
+            write_record(cell_seed.encoder, "done", results={metric: 100 - score})
+            write_record(cell_seed.evaluation, "done", results={TOP1: score}, selection=choice | {"scores": [score]})
     shown = harness.results("mine").query("metric == @metric")
     assert list(shown["cell"]) == ["tau_base0.99"]
 
@@ -144,12 +146,12 @@ def test_a_search_tries_the_same_values_for_each_method() -> None:
     assert len(byol) == 5
 
 
-def test_each_winner_meets_the_winner_of_the_baseline(write: Callable[..., Record]) -> None:
+def test_each_winner_meets_the_winner_of_the_baseline(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "--method", "byol", "--method", "simclr", *RATES, "--baseline", "simclr", "--name", "mine"])
     rows = harness.results("mine").query("cell != 'untrained'").drop_duplicates("cell")
     rows = rows.sort_values(["objective.predictor", "optimizer.base_lr"])
     simclr_low, simclr_high, byol_low, byol_high = rows["cell"]
-    finish(write, "mine", {byol_low: 60, byol_high: 70, simclr_low: 65, simclr_high: 50})
+    finish(write_record, "mine", {byol_low: 60, byol_high: 70, simclr_low: 65, simclr_high: 50})
 
     def list_pairs(**options: str) -> set[tuple[str, str, float]]:
         results = harness.results("mine", **options).dropna(subset="difference")

@@ -165,13 +165,13 @@ def styles(monkeypatch: pytest.MonkeyPatch) -> set[ViewStyle]:
 
 @pytest.mark.parametrize(("recipe", "score"), [("supervised_r50", "pretrain.top1"), ("byol_r50_300ep", ONLINE_TOP1)])
 def test_the_classifier_of_a_pretraining_run_is_tested_in_its_style(
-    recipe: str, score: str, styles: set[ViewStyle], runs: RunsFolder, place: RunContext
+    recipe: str, score: str, styles: set[ViewStyle], runs: RunsFolder, run_context: RunContext
 ) -> None:
     short = {"schedule.epochs": 1, "data.image_size": 8}
     (spec,) = plan_specs(
         recipe, set=short | {f"data.{name}": value for name, value in asdict(STYLE).items()}, evaluate="none"
     )
-    record = execute_run(write_spec(runs, spec), place)
+    record = execute_run(write_spec(runs, spec), run_context)
     assert score in record.results
     assert styles == {STYLE}
 
@@ -240,12 +240,12 @@ def test_a_pth_file_is_imported_with_the_preprocessing_in_the_json_file_beside_i
 
 
 @pytest.mark.parametrize("encoder", ["resnet_tiny", "timm/test_resnet"])
-def test_importing_a_run_keeps_its_preprocessing(encoder: str, write: Callable[..., Record]) -> None:
+def test_importing_a_run_keeps_its_preprocessing(encoder: str, write_record: Callable[..., Record]) -> None:
     (spec,) = plan_specs(set={"model.encoder": encoder, "data.image_size": 32}, evaluate="none")
     runs = read_site().runs
     key = write_spec(runs, spec)
     save_encoder(runs.attempt_folder(key) / ENCODER_WEIGHTS, build_encoder(runs, key))
-    runs.write(write(spec, "done"))
+    runs.write(write_record(spec, "done"))
 
     assert main(["import", key, "--as", "copy"]) == 0
     imported = read_description("copy").spec

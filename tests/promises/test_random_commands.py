@@ -30,7 +30,7 @@ def truths() -> dict[object, Truth]:
 @pytest.fixture
 def bench(
     cheap_runs: CheapRuns,
-    drawn: object,
+    drawn_figures: object,
     truths: dict[object, Truth],
     tmp_path: Path,
     data: Path,

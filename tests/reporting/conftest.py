@@ -120,7 +120,7 @@ def made_up(cell: str, metric: str, seed: int) -> float:
 
 
 @pytest.fixture(scope="session")
-def example() -> Callable[..., Table]:
+def example_table() -> Callable[..., Table]:
     """Return a function that builds any table with no, some or all results; the results are generated."""
 
     @cache

@@ -162,11 +162,13 @@ def test_only_equal_conditions_are_compared(table: str, cell: str, partner: str 
     assert match_baseline_rows(expand_table(table, "imagenet", seeds=1)).get(cell) == partner
 
 
-@pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
-def test_a_cell_is_compared_with_the_baseline_cell_that_shares_all_its_values(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
+def test_a_cell_is_compared_with_the_baseline_cell_that_shares_all_its_values(
+    write_record: Callable[..., Record],
+) -> None:
     grid = ["--grid", "lr=0.1,0.2", "--grid", "weight_decay=1e-6,1e-5", "--seeds", "1"]
     declare(["sweep", "byol", "simclr", *grid, "--baseline", "simclr", "--test", "all", "--name", "grid"])
-    finish(write, "grid", dict.fromkeys(expand_table("grid", "laptop").cells, 50.0))
+    finish(write_record, "grid", dict.fromkeys(expand_table("grid", "laptop").cells, 50.0))
     compared = Study("grid").results().dropna(subset="baseline")
     pairs = dict(zip(compared.cell, compared.baseline, strict=True))
     assert len(pairs) == 4

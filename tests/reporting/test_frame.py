@@ -68,7 +68,7 @@ def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     assert kinds == ["pretrain", "finetune", "finetune", "choice"]
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_swept_settings_come_first_under_their_short_names() -> None:
     frame = harness.results("byol", "simclr", grid={"objective.tau_base": [0, 0.9], "projector": [[8, 4]]})
     assert list(frame.columns[:6]) == ["cell", "seed", "tau", "projector", "metric", "value"]
@@ -76,7 +76,7 @@ def test_swept_settings_come_first_under_their_short_names() -> None:
     assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_swept_setting_of_a_method_never_replaces_another_column() -> None:
     Path("mine.py").write_text(
         "from harness.methods import method\n@method(predictor=False, target='online')\n"
@@ -87,7 +87,7 @@ def test_a_swept_setting_of_a_method_never_replaces_another_column() -> None:
     assert frame["value"].isna().all()
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_results_on_chosen_data_are_not_named_after_imagenet() -> None:
     study = harness.Study("byol", data="cifar10", evaluate=["linear", "knn"])
     frame = study.results()
@@ -97,7 +97,7 @@ def test_results_on_chosen_data_are_not_named_after_imagenet() -> None:
     assert "knn.top1" in render_details(table)
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_swept_mappings_can_be_told_apart() -> None:
     study = harness.Study("byol", grid={"optimizer": [{"name": name, "base_lr": 0.1} for name in ("adam", "sgd")]})
     (table_spec,) = study.resolved.table_specs

@@ -24,9 +24,9 @@ COLLAPSED_BELOW = 6  # the papers print no diagnostics, so collapse is inferred 
 
 
 @pytest.fixture(scope="module")
-def published(example: Callable[..., Table]) -> list[CellNumber]:
+def published(example_table: Callable[..., Table]) -> list[CellNumber]:
     """Return all numbers that the papers print, with the seeds that our tables plan for them."""
-    return [number for name in table_ids() for number in example(name, "none").numbers.values() if number.paper]
+    return [number for name in table_ids() for number in example_table(name, "none").numbers.values() if number.paper]
 
 
 def reproduce(number: CellNumber, draw: Random, noise: float = SEED_NOISE, error: float = 0.0) -> CellNumber:

@@ -40,14 +40,14 @@ def test_rows_with_a_replaced_encoder_are_noted() -> None:
     assert notes_lost(table, same_run_cells=()), "a shared run is told from separate runs of one condition"
 
 
-def test_a_setting_that_is_changed_in_all_rows_is_said_once(example: Build) -> None:
-    assert mentions(example("5b", "none", "imagenet-node").scale_note, "schedule.bn_batch_size", 512)
-    assert not example("5b", "none", "imagenet").scale_note
+def test_a_setting_that_is_changed_in_all_rows_is_said_once(example_table: Build) -> None:
+    assert mentions(example_table("5b", "none", "imagenet-node").scale_note, "schedule.bn_batch_size", 512)
+    assert not example_table("5b", "none", "imagenet").scale_note
 
 
-def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
+def test_rows_of_one_condition_are_listed_together(example_table: Build) -> None:
     """Check that rows that differ only in augmentations without effect on greyscale images are listed together."""
-    table = example("17", "none", "laptop")
+    table = example_table("17", "none", "laptop")
     byol = []
     for cells in table.same_condition_cells:
         if "byol" in cells[0]:
@@ -63,7 +63,7 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
     assert len(lines) == len(byol)
     rows = [table.layout.row_name(table.layout.locate_cells()[f"byol_{name}"][0]) for name in byol[1]]
     assert mentions(lines[1], *rows, "BYOL", "SimCLR (repro)")
-    assert not example("17", "none", "imagenet").same_condition_cells
+    assert not example_table("17", "none", "imagenet").same_condition_cells
 
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
@@ -76,8 +76,8 @@ def test_cells_that_share_a_run_are_listed_once() -> None:
     assert named_cells(across, line) == {"byol_64", "simclr_64"}
 
 
-def test_settings_that_are_tuned_for_some_rows_are_noted(example: Build, tuned_profile: str) -> None:
-    table = example("raft1", "none", tuned_profile)
+def test_settings_that_are_tuned_for_some_rows_are_noted(example_table: Build, tuned_profile: str) -> None:
+    table = example_table("raft1", "none", tuned_profile)
     assert told(table, "byol_lp") == {"optimizer.predictor_lr_multiplier": (None, 30.0)}, (
         "neutral values are not in a spec"
     )
@@ -96,23 +96,23 @@ def test_settings_that_are_tuned_for_most_rows_are_noted_too(tuned_profile: str)
     assert taus == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 
 
-def test_evaluation_settings_that_became_equal_are_noted(example: Build) -> None:
-    table = example("detection", "none", "laptop")
+def test_evaluation_settings_that_became_equal_are_noted(example_table: Build) -> None:
+    table = example_table("detection", "none", "laptop")
     assert told(table, "finetuned")["evaluate.learning_rate"] == (0.001, 0.02)
     assert told(table, "practical")["evaluate.learning_rate"] == (0.003, 0.02)
 
 
 @pytest.mark.parametrize("name", ["5b", "14b", "raft1", "9"])
-def test_nothing_is_marked_at_the_paper_s_scale(example: Build, name: str) -> None:
-    assert not example(name, "none").replaced
-    assert not example("5b", "none", "laptop").replaced
+def test_nothing_is_marked_at_the_paper_s_scale(example_table: Build, name: str) -> None:
+    assert not example_table(name, "none").replaced
+    assert not example_table("5b", "none", "laptop").replaced
 
 
-def test_equal_rows_are_warnings_at_once_and_changed_rows_once_they_have_results(example: Build) -> None:
-    equal = list_warnings(example("9", "none", "laptop"))
+def test_equal_rows_are_warnings_at_once_and_changed_rows_once_they_have_results(example_table: Build) -> None:
+    equal = list_warnings(example_table("9", "none", "laptop"))
     assert len(equal) == 3
-    assert equal == notes_on_equal_cells(example("9", "none", "laptop"))
-    *still_equal, changed = list_warnings(example("9", "complete", "laptop"))
+    assert equal == notes_on_equal_cells(example_table("9", "none", "laptop"))
+    *still_equal, changed = list_warnings(example_table("9", "complete", "laptop"))
     assert still_equal == equal
     assert "ResNet-50" in changed
-    assert not list_warnings(example("9", "complete"))
+    assert not list_warnings(example_table("9", "complete"))

@@ -169,8 +169,8 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         assert format_our_number(number).endswith("‡" if chance is None else "‡ ≠")
 
 
-def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
-    numbers = example("raft1", "complete").numbers
+def test_an_untrained_encoder_is_not_pending(example_table: Build) -> None:
+    numbers = example_table("raft1", "complete").numbers
     assert numbers["rand_baseline", "pretrain.align"].status == "quoted"
     assert numbers["rand_baseline", "linear_raft.top1"].status == "complete"
     assert {number.status for number in numbers.values()} == {"complete", "quoted"}

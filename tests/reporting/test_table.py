@@ -220,7 +220,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("elsewhere", "without_ray")
+@pytest.mark.usefixtures("outside_checkout", "without_ray")
 def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
     for number in range(45):
         write_file(Path(f"few/{number % 3}/{number}.jpg"), encode_jpeg(generate_picture(number % 3, number)))

@@ -27,7 +27,7 @@ from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 RECIPE = "byol_r50_300ep"
 # The first file of each kind of evaluation.
 EVALUATIONS = {

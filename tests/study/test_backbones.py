@@ -44,7 +44,7 @@ from tests.support.runs.task_checks import bitwise_equal
 from tests.support.sweeps import declare
 
 SHORT = ("schedule.epochs=1", "schedule.warmup_epochs=0", "schedule.batch_size=256", "schedule.bn_batch_size=256")
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_mlflow")
 
 
 def sweep_command(*settings: str) -> list[str]:

@@ -42,7 +42,7 @@ class Whitened(Method):
 
 
 @pytest.fixture(autouse=True)
-def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _start_nothing(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
     monkeypatch.setattr(Study, "report", lambda _: Report({}))
     monkeypatch.setattr("harness.study.smoke_test.run.ensure_datasets", lambda *_: pytest.fail("it went on"))

@@ -65,12 +65,12 @@ def _imported(own_checkout: Path, without_mlflow: None, capfd: pytest.CaptureFix
 
 
 @pytest.fixture
-def finish(write: Callable[..., Record]) -> Finish:
+def finish(write_record: Callable[..., Record]) -> Finish:
     """Return a function that records the results of a cell's evaluation and returns its run key."""
 
     def record(table: str, profile: str, cell: str, results: dict[str, float]) -> str:
         (cell_seed,) = expand_table(table, profile, cell=cell).cell_seeds
-        read_site().runs.write(write(cell_seed.evaluation, "done", results=results))
+        read_site().runs.write(write_record(cell_seed.evaluation, "done", results=results))
         return cell_seed.evaluation_key
 
     return record

@@ -31,7 +31,7 @@ from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.sweeps import declare
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "photos")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "photos")
 EXAMPLE = str(CHECKOUT / "examples" / "photographs.yaml")
 CHECKPOINT = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
 SMALL = {
@@ -45,11 +45,11 @@ TINY = SMALL | {"model.encoder": "resnet_tiny"}
 
 
 @pytest.fixture
-def photos(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def photos(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Write 60 images to a flat folder and to one with classes, on a machine without a GPU."""
     for name, content in FILES.items():
-        write_file(elsewhere / "photos" / name.replace("/", "-"), content)
-        write_file(elsewhere / "garden" / name, content)
+        write_file(outside_checkout / "photos" / name.replace("/", "-"), content)
+        write_file(outside_checkout / "garden" / name, content)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.delenv("HARNESS_DATA", raising=False)
 

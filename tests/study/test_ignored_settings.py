@@ -23,7 +23,7 @@ from tests.support.runs.custom_methods import EXAMPLE_METHODS, example_spec, wri
 from tests.support.runs.small_pretrainings import initial_state, noise_views
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 
 MULTIPLIER = "optimizer.predictor_lr_multiplier"
 TIMM = "timm/resnet10t"

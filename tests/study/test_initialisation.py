@@ -15,7 +15,7 @@ from harness.tracking.records import RunsFolder, write_spec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import build_pretraining_state
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 
 
 def expand(**settings: str) -> tuple[CellSeed, CellSeed]:

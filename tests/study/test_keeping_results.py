@@ -32,13 +32,13 @@ TABLE = Path("tables/built/imagenet/table1a.md")
 
 @pytest.fixture(autouse=True)
 def _instant_runs(
-    own_checkout: Path, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, without_mlflow: None
+    own_checkout: Path, write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, without_mlflow: None
 ) -> None:
     """Let runs finish at once."""
 
     def execute(plan: Plan, *_: object) -> SimpleNamespace:
         for run in plan.missing:
-            write(run.spec, "done", results={"linear_imagenet.top1": 61.5, "linear_imagenet.top5": 80.0})
+            write_record(run.spec, "done", results={"linear_imagenet.top1": 61.5, "linear_imagenet.top5": 80.0})
         return SimpleNamespace(statuses={}, errors={})
 
     monkeypatch.chdir(own_checkout)
@@ -139,7 +139,7 @@ def test_an_export_holds_all_results(runs: RunsFolder) -> None:
 
 
 @pytest.fixture
-def pulled(runs: RunsFolder) -> dict[str, Record]:
+def outdated_runs(runs: RunsFolder) -> dict[str, Record]:
     """Return finished runs, each in its first attempt, whose code had another LARS."""
     assert main(["run", *ASKED]) == 0
     for key, record in runs.read_all(runs.keys()).items():
@@ -152,7 +152,7 @@ def pulled(runs: RunsFolder) -> dict[str, Record]:
     return runs.read_all(runs.keys())
 
 
-@pytest.mark.usefixtures("pulled")
+@pytest.mark.usefixtures("outdated_runs")
 def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", *ASKED]) == 0
     assert mentions(capsys.readouterr().err, "training/lars.py", "table1a:byol")
@@ -162,7 +162,7 @@ def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.Cap
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("pulled")
+@pytest.mark.usefixtures("outdated_runs")
 def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixture[str]) -> None:
     write_json(
         Path("code", f"{'0' * 16}.json"),
@@ -174,35 +174,39 @@ def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixt
 
 @pytest.mark.slow
 def test_redoing_says_its_cost_and_asks(
-    pulled: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
+    outdated_runs: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", *ASKED, "--redo-changed"]) == 2
     assert mentions(capsys.readouterr().out, "table1a:byol", "A100")
-    assert runs.read_all(runs.keys()) == pulled
+    assert runs.read_all(runs.keys()) == outdated_runs
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(["table1a", "table1a:byol"], "table1a"))
 def test_retiring_can_be_undone_after_the_repetition_has_begun(
-    name: str, pulled: dict[str, Record], runs: RunsFolder, hold: Callable[[str], Attempt]
+    name: str, outdated_runs: dict[str, Record], runs: RunsFolder, hold_run: Callable[[str], Attempt]
 ) -> None:
-    (key,) = (key for key, record in pulled.items() if record.kind == "pretrain")
+    (key,) = (key for key, record in outdated_runs.items() if record.kind == "pretrain")
     (runs.attempt_folder(key) / ENCODER_FILE).write_text("weights")
     assert main(["clean", "--retire", key, "--reason", "by mistake"]) == 0
-    repetition = hold(key)
+    repetition = hold_run(key)
     restore = ["clean", "--restore", name, "--profile", "imagenet"]
     assert main(restore) == 2
     repetition.release()
     assert main(restore) == 0
-    assert runs.read_all(runs.keys()) == pulled
+    assert runs.read_all(runs.keys()) == outdated_runs
     assert (runs.attempt_folder(key) / ENCODER_FILE).read_text() == "weights"
 
 
 @pytest.mark.slow
-def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_export_fails_if_the_storage_hides_a_run(
+    outdated_runs: dict[str, Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
     read = RunsFolder.read
     failing = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
-    monkeypatch.setattr(RunsFolder, "read", lambda runs, key: failing() if key == min(pulled) else read(runs, key))
+    monkeypatch.setattr(
+        RunsFolder, "read", lambda runs, key: failing() if key == min(outdated_runs) else read(runs, key)
+    )
     assert main(["export", "results"]) == 2
     assert not Path("results.json.gz").exists()
 

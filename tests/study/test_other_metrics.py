@@ -33,7 +33,7 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, read_scores, read_table, run_here
 from tests.support.sweeps import declare
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 ERROR = Metric("error", "Error", "percent", 1, guesses=1, higher_is_better=False)
 NMI = Metric("nmi", "NMI", "1", 3)
 RECIPE = "byol_r50_300ep"
@@ -57,7 +57,7 @@ def use_metric(monkeypatch: pytest.MonkeyPatch) -> Iterator[UseMetric]:
 
 
 @pytest.fixture
-def outcomes(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> Outcomes:
+def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record]) -> Outcomes:
     """Let runs finish at once with the outcomes that a test enters; a test score is twice the validation score."""
     found: Outcomes = {}
 
@@ -66,12 +66,12 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> O
             if spec := cell_seed.pretraining:
                 outcome = found[spec.optimizer.base_lr]
                 if isinstance(outcome, str):
-                    write(spec, outcome)
+                    write_record(spec, outcome)
                     continue
-                write(spec, "done")
+                write_record(spec, "done")
                 chosen = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a"}
                 results = {cell_seed.test_metric: 2 * outcome}
-                write(cell_seed.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})
+                write_record(cell_seed.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -131,7 +131,7 @@ def test_a_diverged_encoder_has_the_error_rate_of_guessing() -> None:
 
 @pytest.mark.slow
 def test_a_search_with_early_stopping_prefers_the_lowest_error(
-    use_metric: UseMetric, outcomes: Outcomes, drawn: list[Figure]
+    use_metric: UseMetric, outcomes: Outcomes, drawn_figures: list[Figure]
 ) -> None:
     """Check the winner, the order of the trials, the figure and the page."""
     use_metric(ERROR)
@@ -146,18 +146,18 @@ def test_a_search_with_early_stopping_prefers_the_lowest_error(
     assert ranked[:4] == [12, 23, 31, None]
     (page,) = [file for file in report.files if file.name == "index.html"]
     assert "<dd><strong>12.0</strong>" in page.read_text()
-    (stopped,) = [line for line in drawn[0].axes[0].lines if line.get_marker() == "x"]
+    (stopped,) = [line for line in drawn_figures[0].axes[0].lines if line.get_marker() == "x"]
     assert list(stopped.get_ydata()) == [1], "the top edge is the side of the high errors"
 
 
 @pytest.mark.slow
-def test_the_best_error_so_far_falls(use_metric: UseMetric, outcomes: Outcomes, drawn: list[Figure]) -> None:
+def test_the_best_error_so_far_falls(use_metric: UseMetric, outcomes: Outcomes, drawn_figures: list[Figure]) -> None:
     use_metric(ERROR)
     outcomes |= {0.1: 31.0, 0.2: 12.0}
     over = {"optimizer.base_lr": [0.1, 0.2], "optimizer.momentum": [0.8, 0.9]}
     Study(RECIPE, evaluate=EVALUATION, over=over, name="a").run()
     REPORT(Study("a"))
-    trials, best_so_far = (list(line.get_ydata()) for line in drawn[0].axes[0].lines[:2])
+    trials, best_so_far = (list(line.get_ydata()) for line in drawn_figures[0].axes[0].lines[:2])
     assert best_so_far == [min(trials[: count + 1]) for count in range(4)]
 
 

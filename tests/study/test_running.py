@@ -58,7 +58,7 @@ def test_a_folder_to_which_ray_cannot_write_is_refused_before_ray_starts(
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_selected_cells_do_not_limit_the_report(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     tmp_path: Path,
     sweeping: Callable[[Callable[[], None]], None],
     capsys: pytest.CaptureFixture[str],
@@ -66,8 +66,8 @@ def test_selected_cells_do_not_limit_the_report(
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
         (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
-        write(cell_seed.encoder, "done")
-        write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
+        write_record(cell_seed.encoder, "done")
+        write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
     sweeping(lambda: pytest.fail("a run was started"))
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -81,15 +81,15 @@ def test_selected_cells_do_not_limit_the_report(
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_results_of_changed_code_are_named_and_repeated_on_request(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     tmp_path: Path,
     sweeping: Callable[[Callable[[], None]], None],
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
     (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
-    write(cell_seed.encoder, "done", code=code_digest(cell_seed.encoder))
-    evaluation = write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
+    write_record(cell_seed.encoder, "done", code=code_digest(cell_seed.encoder))
+    evaluation = write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for command in ("plan", "status", "run"):
         assert main([command, *asked]) == 0
@@ -110,17 +110,17 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_failed_run_that_another_job_has_finished_is_evaluated(
-    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other job may have ended already, because it has left the remaining runs to this job."""
     (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
 
     def execute_plan(plan: Plan, *_: object, **__: object) -> SimpleNamespace:
         if len(plan.missing) == 2:
-            write(cell_seed.encoder, "done")  # by the other job
+            write_record(cell_seed.encoder, "done")  # by the other job
             statuses = {cell_seed.encoder_key: "failed", cell_seed.evaluation_key: "skipped"}
         else:
-            write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+            write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
             statuses = {cell_seed.evaluation_key: "done"}
         return SimpleNamespace(statuses=statuses, errors={})
 
@@ -131,7 +131,7 @@ def test_a_failed_run_that_another_job_has_finished_is_evaluated(
 
 
 def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     tmp_path: Path,
     sweeping: Callable[[Callable[[], None]], None],
     monkeypatch: pytest.MonkeyPatch,
@@ -139,8 +139,8 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
 ) -> None:
     """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
     byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds[0] for cell in ("byol", "simclr"))
-    write(simclr.encoder, "done")
-    write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
+    write_record(simclr.encoder, "done")
+    write_record(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
     read = Path.read_bytes
 
     def stale(path: Path) -> bytes:
@@ -149,8 +149,8 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
         return read(path)
 
     def act() -> None:
-        write(byol.encoder, "done")
-        write(byol.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+        write_record(byol.encoder, "done")
+        write_record(byol.evaluation, "done", results={"linear_imagenet.top1": 90.0})
         monkeypatch.setattr(Path, "read_bytes", stale)
 
     sweeping(act)
@@ -164,13 +164,15 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_note_of_many_runs_is_printed_once(
-    sweeping: Callable[[Callable[[], None]], None], write: Callable[..., object], capsys: pytest.CaptureFixture[str]
+    sweeping: Callable[[Callable[[], None]], None],
+    write_record: Callable[..., object],
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that a missing scratch folder, which every run notes, gives one line after the sweep."""
 
     def finish() -> None:
         for spec in expand_table("5b", "laptop", seeds=2, cell="byol").runs().values():
-            write(spec, "done", notes=("no scratch",))
+            write_record(spec, "done", notes=("no scratch",))
 
     sweeping(finish)
     main(["run", "5b", "--seeds", "2", "--cell", "byol"])
@@ -182,7 +184,7 @@ def test_a_note_of_many_runs_is_printed_once(
 @pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     finished_before: int,
@@ -192,8 +194,8 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
         for cell_seed in expand_table("5b", "laptop", seeds=3).cell_seeds:
             if cell_seed.seed == seed:
                 if cell_seed.pretraining:
-                    write(cell_seed.encoder, "done", results={"pretrain.spread": 0.9})
-                write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+                    write_record(cell_seed.encoder, "done", results={"pretrain.spread": 0.9})
+                write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 90.0})
 
     def execute_plan(*_: object, on_result: Callable[[], None], **__: object) -> SimpleNamespace:
         for seed in range(finished_before, 3):
@@ -212,7 +214,7 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
 @pytest.mark.usefixtures("without_mlflow")
 @pytest.mark.parametrize("options", [[], ["--cell", "byol"]])
 def test_warnings_appear_once_and_only_for_the_selected_cells(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     tmp_path: Path,
     sweeping: Callable[[Callable[[], None]], None],
     capsys: pytest.CaptureFixture[str],
@@ -220,9 +222,9 @@ def test_warnings_appear_once_and_only_for_the_selected_cells(
 ) -> None:
     for cell in ("byol", "pred_ema_beta1"):
         (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell=cell).cell_seeds
-        write(cell_seed.encoder, "done", code="0" * 16)
+        write_record(cell_seed.encoder, "done", code="0" * 16)
         results = {cell_seed.test_metric: 90.0}
-        write(cell_seed.evaluation, "done", code="0" * 16, results=results, flags={"grid_edge": True})
+        write_record(cell_seed.evaluation, "done", code="0" * 16, results=results, flags={"grid_edge": True})
     sweeping(lambda: None)
     main(["run", "5b", "--seeds", "2", *options])
     printed = "".join(capsys.readouterr())

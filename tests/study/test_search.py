@@ -25,7 +25,7 @@ from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, expand_named
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray")
 REPORT = Study.report
 BYOL, SIMCLR = "byol", "simclr"
 BOTH = ["--method", "byol", "--method", "simclr", "--name", "a"]
@@ -33,7 +33,7 @@ OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1
 
 
 @pytest.fixture
-def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> list[tuple[str, int]]:
+def executed(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record]) -> list[tuple[str, int]]:
     """Let runs finish at once; the score of a run is its learning rate. Return all sweeps and their cells."""
     found: list[tuple[str, int]] = []
 
@@ -45,8 +45,8 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
             assert cell_seed.pretraining is not None
             score = 50 + cell_seed.pretraining.optimizer.base_lr
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a"], "chosen": "a", "scores": [score]}
-            write(cell_seed.encoder, "done")
-            write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
+            write_record(cell_seed.encoder, "done")
+            write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -56,7 +56,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
 
 @pytest.fixture
 def scorers(
-    monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]
+    monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record]
 ) -> dict[str, Callable[[float], float | None]]:
     """Let runs finish at once, and return each method's validation score as a function of its learning rate.
 
@@ -73,7 +73,7 @@ def scorers(
         for cell_seed in latest.cell_seeds:
             if (spec := cell_seed.pretraining) and cell_seed.encoder_key in missing:
                 score = found[latest.declared[cell_seed.cell].row](spec.optimizer.base_lr)
-                write(spec, "diverged" if score is None else "done")
+                write_record(spec, "diverged" if score is None else "done")
                 if score is not None:
                     chosen = {
                         "metric": cell_seed.validation_metric,
@@ -81,7 +81,9 @@ def scorers(
                         "chosen": "a",
                         "scores": [score],
                     }
-                    write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen)
+                    write_record(
+                        cell_seed.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen
+                    )
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
@@ -114,7 +116,9 @@ def split_rows(printed: str) -> list[list[str]]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
-def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, drawn: list[Figure]) -> None:
+def test_each_method_has_its_own_winner(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, drawn_figures: list[Figure]
+) -> None:
     """Check the trials, the winners and their seeds, and the tables and the figure that an export gives elsewhere."""
     command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--seeds", "2"]
     assert main(command) == main(command) == 0
@@ -133,7 +137,7 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
     assert legend in best
-    assert {line.get_label(): dict(line.get_xydata()) for line in drawn[0].axes[0].lines[:2]} == {
+    assert {line.get_label(): dict(line.get_xydata()) for line in drawn_figures[0].axes[0].lines[:2]} == {
         "BYOL": {0.1: 70, 0.2: 62, 0.4: 45},
         "SimCLR": {0.1: 40, 0.2: 60, 0.4: 65},
     }

@@ -43,9 +43,9 @@ def trained_home(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
 
 
 @pytest.fixture
-def key(trained_home: Path, elsewhere: Path) -> str:
+def key(trained_home: Path, outside_checkout: Path) -> str:
     """Work in a copy of that directory, and return the key of its run."""
-    shutil.copytree(trained_home, elsewhere, dirs_exist_ok=True)
+    shutil.copytree(trained_home, outside_checkout, dirs_exist_ok=True)
     return expand_table("mine", "laptop").cell_seeds[0].encoder_key
 
 
@@ -60,7 +60,7 @@ def list_shown(name: str, metric: str, source: str | None = None) -> list[str]:
     return list(results[results["metric"] == metric]["cell"])
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_the_option_changes_no_key_and_no_name() -> None:
     plain, keeping = (harness.Study("5b", cell="byol", **options) for options in ({}, {"snapshot_every": 10}))
     assert [one.name for one in keeping.experiments] == ["table5b"]
@@ -68,7 +68,7 @@ def test_the_option_changes_no_key_and_no_name() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None:
     declare(["run", *TRAINING, "--snapshot-every", "2"])
     site = read_site()
@@ -77,7 +77,7 @@ def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None
     assert make_run_context(plan, site).snapshot_epochs == {plan.runs[0].key: (2,)}
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 @pytest.mark.parametrize(("every", "names"), [("3", [3, "laptop"]), ("-1", [-1])])
 @pytest.mark.parametrize("command", ["plan", "run"])
 def test_an_interval_that_keeps_nothing_is_refused(
@@ -116,15 +116,15 @@ def test_export_and_load_encoder_give_the_named_epoch(key: str, runs: RunsFolder
 @pytest.mark.usefixtures("key")
 @pytest.mark.parametrize("encoders", [["mine@all"], ["mine@1", "mine@2", "mine"]])
 def test_only_the_best_snapshot_shows_its_test_result(
-    encoders: list[str], write: Callable[..., Record], capsys: Capture
+    encoders: list[str], write_record: Callable[..., Record], capsys: Capture
 ) -> None:
     declare(["evaluate", *encoders, "--name", "epochs"])
     table_spec = expand_table("epochs", "laptop")
     first, second, last = table_spec.cells
     assert len(table_spec.encoders()) == 3
-    finish(write, "epochs", {first: 56.7, second: 80.0})
+    finish(write_record, "epochs", {first: 56.7, second: 80.0})
     assert list_shown("epochs", TOP1) == [], "nothing has won yet"
-    finish(write, "epochs", {last: 70.0})
+    finish(write_record, "epochs", {last: 70.0})
     assert main(["export", "results"]) == 0
     for source in (None, "results.json.gz"):
         assert list_shown("epochs", VALID_TOP1, source) == [first, second, last]
@@ -142,32 +142,32 @@ def test_only_the_best_snapshot_shows_its_test_result(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("key")
-def test_snapshots_and_a_grid_of_the_evaluation_have_one_winner(write: Callable[..., Record]) -> None:
+def test_snapshots_and_a_grid_of_the_evaluation_have_one_winner(write_record: Callable[..., Record]) -> None:
     declare(["evaluate", "mine@1", "mine@2", "--grid", "evaluate.epochs=1,2", "--name", "epochs"])
     cells = expand_table("epochs", "laptop").cells
-    finish(write, "epochs", dict(zip(cells, (50.0, 60.0, 80.0, 70.0), strict=True)))
+    finish(write_record, "epochs", dict(zip(cells, (50.0, 60.0, 80.0, 70.0), strict=True)))
     assert list_shown("epochs", TOP1) == [cells[2]]
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("key")
-def test_snapshots_compete_in_a_table_of_the_paper(write: Callable[..., Record]) -> None:
+def test_snapshots_compete_in_a_table_of_the_paper(write_record: Callable[..., Record]) -> None:
     declare(["run", "1a", "--encoder", "mine@1", "--encoder", "mine@2", "--name", "epochs"])
     first, second = expand_table("epochs", "laptop").custom_cells
-    finish(write, "epochs", {first: 80.0, second: 60.0})
+    finish(write_record, "epochs", {first: 80.0, second: 60.0})
     assert list_shown("epochs", TOP1) == [first]
     assert main(["report", "epochs"]) == 0
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("key")
-def test_a_search_over_the_evaluation_tests_only_one_snapshot(write: Callable[..., Record]) -> None:
+def test_a_search_over_the_evaluation_tests_only_one_snapshot(write_record: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
     study.save(study.plan().plan)
     (trials,) = study.resolved.table_specs
-    finish(write, "epochs", dict.fromkeys(trials.cells, 50.0))
+    finish(write_record, "epochs", dict.fromkeys(trials.cells, 50.0))
     first, second = expand_named("epochs.best").cells
-    finish(write, "epochs.best", {first: 60.0, second: 70.0})
+    finish(write_record, "epochs.best", {first: 60.0, second: 70.0})
     assert set(list_shown("epochs", TOP1)) == {second}
 
 

@@ -117,11 +117,11 @@ def test_every_target_takes_every_option(option: str, target: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Callable[..., Record]) -> None:
+def test_a_changed_table_stands_beside_the_original_without_verdicts(write_record: Callable[..., Record]) -> None:
     studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
     for study in studies:
         for run in study.plan().todo:
-            write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
+            write_record(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
     original, changed = (table for study in studies for table in study.report().tables.values())
     assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
     assert mentions(find_file(Path("tables/built/imagenet"), "table1a-epochs100", "md").read_text(), "epochs", 100)
@@ -177,7 +177,7 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.slow
 def test_a_results_file_brings_encoders_methods_and_datasets(
-    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("HARNESS_DATA")
     for number in range(60):
@@ -187,7 +187,7 @@ def test_a_results_file_brings_encoders_methods_and_datasets(
     rows = [f"--encoder={encoder}", "--label=Theirs", f"--method={EXAMPLE_METHODS['vicreg']}", "--data=beans"]
     rows.append("--evaluate=linear_imagenet")  # `finish` records its metric
     declare(["run", *rows, "--set=schedule.batch_size=8", "--set=schedule.bn_batch_size=8", "--name=mine"])
-    finish(write, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
+    finish(write_record, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
     table = render_markdown(Study("mine").report().tables["mine"])
     assert mentions(table, "Theirs", "61.0", "beans")
     export_results(Path("results.json"))
@@ -197,11 +197,13 @@ def test_a_results_file_brings_encoders_methods_and_datasets(
 
 
 def test_the_table_is_written_before_the_last_seed(
-    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def execute(plan: Plan, _site: Site, _say: Say, on_result: Callable[[], None]) -> None:
         for run in plan.missing[: len(plan.missing) // 3]:
-            write(run.spec, "done", results={"pretrain.spread": 0.9} if run.spec.is_pretraining else {TOP1: 50.0})
+            write_record(
+                run.spec, "done", results={"pretrain.spread": 0.9} if run.spec.is_pretraining else {TOP1: 50.0}
+            )
         on_result()
         raise KeyboardInterrupt
 
@@ -213,9 +215,11 @@ def test_the_table_is_written_before_the_last_seed(
     assert sum("50.0" in line for line in said) == 9
 
 
-def test_explain_hides_what_the_table_hides(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
+def test_explain_hides_what_the_table_hides(
+    write_record: Callable[..., Record], capsys: pytest.CaptureFixture[str]
+) -> None:
     declare(["run", "lab/rates.yaml"])
-    finish(write, "rates", {"momentum0.5": 50.25, "momentum0.9": 60.25})
+    finish(write_record, "rates", {"momentum0.5": 50.25, "momentum0.9": 60.25})
     assert [main(["explain", f"rates:momentum{value}"]) for value in (0.5, 0.9)] == [0, 0]
     said = capsys.readouterr().out
     assert ("51.25" in said, "61.25" in said) == (False, True)

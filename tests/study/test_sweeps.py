@@ -26,7 +26,7 @@ from tests.support.messages import mentions
 from tests.support.sweeps import declare, finish, without_hashes
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.2,0.4"]
 
 
@@ -62,27 +62,29 @@ def test_a_sweep_shares_runs_with_tables() -> None:
 
 @pytest.mark.slow
 def test_all_test_results_on_request(
-    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that `--test all` shows the test result of every cell, and that only the sweep's own folder is used."""
     used: list[Path] = []
     monkeypatch.setattr("harness.study.report.check_tables_writable", used.append)
     (tmp_path / "experiments" / "open" / "laptop").mkdir(parents=True)
     declare(["sweep", "byol_r50_300ep", *GRID[:2], "--test", "all", "--name", "open"])
-    finish(write, "open", {"tau_base0.9": 50.0})
+    finish(write_record, "open", {"tau_base0.9": 50.0})
     assert main(["report", "open"]) == 0
     assert table(tmp_path, "open") == [("tau_base0.9", "top1", 51.0)]
     assert used == [tmp_path / "experiments" / "open" / "laptop"]
 
 
 @pytest.mark.slow
-def test_three_settings_get_a_panel_each(write: Callable[..., Record], drawn: list[Figure]) -> None:
+def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], drawn_figures: list[Figure]) -> None:
     """Check that each panel shows all validation scores, and their means over the other two settings."""
     declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
     cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
-    finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
+    finish(
+        write_record, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)}
+    )
     assert main(["report", "mine"]) == 0
-    (figure,) = drawn
+    (figure,) = drawn_figures
     experiment = find_experiment("mine")
     titles = title_settings(experiment, experiment.varied)
     assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
@@ -199,14 +201,14 @@ def test_a_changed_table_keeps_the_seeds_of_the_profile(options: dict[str, Any],
     assert len(plan_pretrainings("5b", **options, seeds=2)) == 2 * pretrainings
 
 
-def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write: Callable[..., Record]) -> None:
+def test_a_swept_table_has_a_best_cell_with_the_seeds_of_the_profile(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "15a", "--grid", "schedule.epochs=2,4", "--name", "mine"])
     (table_spec,) = Study("mine").resolved.table_specs
     for place, cell_seed in enumerate(table_spec.cell_seeds):
         if cell_seed.pretraining:
-            write(cell_seed.encoder, "done")
+            write_record(cell_seed.encoder, "done")
             selection = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [place]}
-            write(cell_seed.evaluation, "done", results={cell_seed.test_metric: 50.0}, selection=selection)
+            write_record(cell_seed.evaluation, "done", results={cell_seed.test_metric: 50.0}, selection=selection)
             best = cell_seed.cell
     assert resolve_cell("mine:best", "laptop").cells == (best,)
 

@@ -13,7 +13,7 @@ from harness.study.study import Study
 from harness.study.targets import read_targets
 from tests.support.messages import mentions, raises_naming
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,7 @@ def expand_named(name: str) -> TableSpec:
     return expand_experiment(recall_experiment(name, "laptop"), "laptop")
 
 
-def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
+def finish(write_record: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
     """Record results for all runs of the given cells; the test result of a cell is its validation score plus 1."""
     table_spec = expand_named(sweep)
     for cell_seed in table_spec.cell_seeds:
@@ -55,8 +55,8 @@ def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float
             score = validation[cell_seed.cell] + cell_seed.seed
             chosen = {"metric": cell_seed.validation_metric, "candidates": ["a", "b"], "chosen": "b"}
             if cell_seed.pretraining:
-                write(cell_seed.encoder, "done")
-            write(
+                write_record(cell_seed.encoder, "done")
+            write_record(
                 cell_seed.evaluation,
                 "done",
                 results={cell_seed.test_metric: score + 1},

@@ -27,7 +27,7 @@ from harness.planning.estimate import announce_work
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 
 # In place of uv: name some installed packages, and note which packages are requested and which are removed.
 UV = """case $2 in

@@ -39,11 +39,11 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 def test_unreadable_runs_of_other_users_are_left_alone(
     runs: RunsFolder,
     tmp_path: Path,
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
     two_cells: TableSpec,
     forbid: Callable[[Path], None],
 ) -> None:
-    theirs, mine = (write(cell_seed.encoder, "done").key for cell_seed in two_cells.cell_seeds[:2])
+    theirs, mine = (write_record(cell_seed.encoder, "done").key for cell_seed in two_cells.cell_seeds[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
     for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
         folder.mkdir(parents=True)
@@ -54,16 +54,16 @@ def test_unreadable_runs_of_other_users_are_left_alone(
 
 
 def test_networks_of_candidates_are_deleted_after_the_choice(
-    runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, write_record: Callable[..., Record], tmp_path: Path
 ) -> None:
     cell_seed = expand_table("8", "laptop", seeds=1, cell="byol").cell_seeds[0]
     for spec in (cell_seed.encoder, *cell_seed.candidates):
-        write(spec, "done")
+        write_record(spec, "done")
     networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in cell_seed.candidates]
     for path in networks:
         path.write_bytes(b"0" * 1000)
     assert list(find_garbage(runs, tmp_path / "ray")) == []
-    write(cell_seed.evaluation, "done")
+    write_record(cell_seed.evaluation, "done")
     made = list(find_garbage(runs, tmp_path / "ray"))
     assert [(one.path, one.bytes) for one in made] == [(path, 1000) for path in sorted(networks)]
     for one in made:
@@ -88,12 +88,12 @@ def test_tunes_results_are_a_cache_unless_a_sweep_is_writing_them(
 
 
 def test_features_are_deleted_and_their_encoders_stay(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], tmp_path: Path
 ) -> None:
     imported = ImportedEncoderSpec(
         kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64
     )
-    keys = [write(tiny[0], "done").key, write(imported, "done").key]
+    keys = [write_record(tiny_specs[0], "done").key, write_record(imported, "done").key]
     folders = [runs.attempt_folder(key) / FEATURES_FOLDER for key in keys]
     for folder in folders:
         folder.mkdir()
@@ -108,13 +108,13 @@ def test_features_are_deleted_and_their_encoders_stay(
 
 
 def test_only_old_checkpoints_partial_files_and_rays_files_are_deleted(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], tmp_path: Path
 ) -> None:
-    retired = runs.run_folder(run_key(tiny[0])) / "attempt-1"
+    retired = runs.run_folder(run_key(tiny_specs[0])) / "attempt-1"
     retired.mkdir(parents=True)
-    write(tiny[0], "retired", results={})
+    write_record(tiny_specs[0], "retired", results={})
     retired.with_name("attempt-2").mkdir()
-    needed = write(tiny[0], "done")
+    needed = write_record(tiny_specs[0], "done")
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         pass
     half = f".encoder.{pid_namespace_id()}.{ended.pid}"
@@ -138,15 +138,15 @@ def test_only_old_checkpoints_partial_files_and_rays_files_are_deleted(
 
 
 def test_runs_retired_after_they_finished_are_kept(
-    runs: RunsFolder, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
+    runs: RunsFolder, tiny_specs: Tiny, tmp_path: Path, hold_run: Callable[[str], Attempt]
 ) -> None:
-    attempt = hold(run_key(tiny[0]))
+    attempt = hold_run(run_key(tiny_specs[0]))
     finished = replace(attempt.record, state="done", results={"pretrain.loss": 1.0})
     attempt.end(finished)
     attempt.release()
     retire_runs(runs, [finished.key], "the code has changed since")
     assert list(find_garbage(runs, tmp_path / "ray")) == []
-    again = hold(finished.key)
+    again = hold_run(finished.key)
     again.end(finished)
     again.release()
     assert list(find_garbage(runs, tmp_path / "ray")) == []
@@ -154,16 +154,16 @@ def test_runs_retired_after_they_finished_are_kept(
 
 @pytest.mark.parametrize("state", ["running", "failed"])
 def test_checkpoints_from_which_a_run_will_continue_are_kept(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path, state: str
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], tmp_path: Path, state: str
 ) -> None:
-    (runs.attempt_folder(write(tiny[0], state).key) / "checkpoints").mkdir()
+    (runs.attempt_folder(write_record(tiny_specs[0], state).key) / "checkpoints").mkdir()
     assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_a_run_with_a_damaged_record_is_kept(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], tmp_path: Path
 ) -> None:
-    folder = runs.attempt_folder(write(tiny[0], "done").key)
+    folder = runs.attempt_folder(write_record(tiny_specs[0], "done").key)
     (folder / "record.json").write_bytes(b"\x7b\xff")
     (folder / "checkpoints").mkdir()
     assert list(find_garbage(runs, tmp_path / "ray")) == []
@@ -171,19 +171,19 @@ def test_a_run_with_a_damaged_record_is_kept(
 
 def test_files_that_are_in_use_are_kept(
     runs: RunsFolder,
-    tiny: Tiny,
-    write: Callable[..., Record],
+    tiny_specs: Tiny,
+    write_record: Callable[..., Record],
     tmp_path: Path,
-    hold: Callable[[str], Attempt],
+    hold_run: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    record = write(tiny[0], "running")
-    idle = write(tiny[1], "done")
+    record = write_record(tiny_specs[0], "running")
+    idle = write_record(tiny_specs[1], "done")
     (runs.attempt_folder(idle.key) / FEATURES_FOLDER).mkdir()
     (scratch := tmp_path / "ray" / "sweep-1").mkdir(parents=True)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     write_lease(scratch)
-    working = [hold(record.key).release, Heartbeat(scratch).stop]
+    working = [hold_run(record.key).release, Heartbeat(scratch).stop]
     assert list(find_garbage(runs, tmp_path / "ray")) == []
     for stop in working:
         stop()
@@ -194,11 +194,11 @@ def test_files_that_are_in_use_are_kept(
 
 
 def test_retiring_an_encoder_retires_its_evaluations(
-    runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
+    runs: RunsFolder, two_cells: TableSpec, write_record: Callable[..., Record]
 ) -> None:
     for cell_seed in two_cells.cell_seeds[:2]:
-        write(cell_seed.encoder, "done")
-        write(cell_seed.evaluation, "done")
+        write_record(cell_seed.encoder, "done")
+        write_record(cell_seed.evaluation, "done")
     mine, other = two_cells.cell_seeds[:2]
     retired = retire_runs(runs, [mine.encoder_key], "wrong data")
     assert {record.key for record in retired} == {mine.encoder_key, mine.evaluation_key}
@@ -212,12 +212,12 @@ def test_retiring_an_encoder_retires_its_evaluations(
 
 @pytest.mark.parametrize("order", [1, -1], ids=["before", "after"])
 def test_an_evaluation_that_was_retired_alone_does_not_return_with_its_encoder(
-    order: int, runs: RunsFolder, two_cells: TableSpec, write: Callable[..., Record]
+    order: int, runs: RunsFolder, two_cells: TableSpec, write_record: Callable[..., Record]
 ) -> None:
     cell_seed = two_cells.cell_seeds[0]
-    encoder = write(cell_seed.encoder, "done").key
-    alone = write(cell_seed.evaluation, "done").key
-    following = write(replace(cell_seed.evaluation, seed=1), "done").key
+    encoder = write_record(cell_seed.encoder, "done").key
+    alone = write_record(cell_seed.evaluation, "done").key
+    following = write_record(replace(cell_seed.evaluation, seed=1), "done").key
     for key in (alone, encoder)[::order]:
         retire_runs(runs, [key], "wrong")
     assert {record.key for record in restore_runs(runs, [encoder])} == {encoder, following}
@@ -225,18 +225,18 @@ def test_an_evaluation_that_was_retired_alone_does_not_return_with_its_encoder(
 
 
 def test_retiring_in_a_read_only_results_directory_gets_one_sentence(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    key = write(tiny[0], "done").key
+    key = write_record(tiny_specs[0], "done").key
     monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
     with raises_naming(ConfigError, runs.path, "Read-only file system"):
         retire_runs(runs, [key], "wrong data")
 
 
-def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
+def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write_record: Callable[..., Record]) -> None:
     cell_seed = expand_table("8", "laptop", seeds=1, cell="byol").cell_seeds[0]
     for spec in cell_seed.specs.values():
-        write(spec, "done")
+        write_record(spec, "done")
     first, second = (run_key(candidate) for candidate in cell_seed.candidates)
     assert {record.key for record in retire_runs(runs, [first], "wrong")} == {first, cell_seed.evaluation_key}
     assert read_status(runs, second, cell_seed.candidates[1]) == "done"
@@ -244,12 +244,12 @@ def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callab
 
 
 @pytest.mark.slow
-def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[0])
-    first = execute_run(key, place)
+def test_a_retired_run_starts_from_scratch(runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny) -> None:
+    key = write_spec(runs, tiny_specs[0])
+    first = execute_run(key, run_context)
     (runs.attempt_folder(key) / FEATURES_FOLDER).mkdir()
     retire_runs(runs, [key], "try again")
-    again = execute_run(key, place)
+    again = execute_run(key, run_context)
     assert again.started_unix_s > first.started_unix_s
     assert again.results == first.results
     aside = runs.run_folder(key) / "attempt-1"
@@ -265,14 +265,14 @@ def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, 
 
 def test_a_running_run_cannot_be_retired(
     runs: RunsFolder,
-    tiny: Tiny,
-    write: Callable[..., Record],
-    hold: Callable[[str], Attempt],
+    tiny_specs: Tiny,
+    write_record: Callable[..., Record],
+    hold_run: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    record = write(tiny[0], "running")
+    record = write_record(tiny_specs[0], "running")
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
-    attempt = hold(record.key)
+    attempt = hold_run(record.key)
     with raises_naming(ConfigError, record.key):
         retire_runs(runs, [record.key], "why not")
     attempt.release()

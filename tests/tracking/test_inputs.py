@@ -39,14 +39,14 @@ def runs(own_checkout: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> Run
 
 
 @pytest.fixture
-def finish(runs: RunsFolder, write: Callable[..., Record]) -> Finish:
+def finish(runs: RunsFolder, write_record: Callable[..., Record]) -> Finish:
     """Return a function that records a run as finished with the inputs that it has now, later than all others."""
     finished: list[Record] = []
 
     def record(spec: Any, state: str = "done", **facts: Any) -> Record:
         shutil.rmtree(runs.run_folder(run_key(spec)), ignore_errors=True)
         write_spec(runs, spec)
-        written = write(spec, state, inputs=read_inputs(runs, spec), **{"code": code_digest(spec), **facts})
+        written = write_record(spec, state, inputs=read_inputs(runs, spec), **{"code": code_digest(spec), **facts})
         finished.append(replace(written, started_unix_s=len(finished) + 1.0, ended_unix_s=100.0))
         runs.write(finished[-1])
         return finished[-1]

@@ -120,30 +120,32 @@ def test_a_record_without_a_checksum_is_refused(runs: RunsFolder, record: Make) 
 
 
 @pytest.mark.slow
-def test_no_bit_changes_a_spec(runs: RunsFolder, tiny: Tiny) -> None:
-    key = write_spec(runs, tiny[1])
+def test_no_bit_changes_a_spec(runs: RunsFolder, tiny_specs: Tiny) -> None:
+    key = write_spec(runs, tiny_specs[1])
     for place, bit in flip_each_bit(runs.run_folder(key) / "spec.json"):
         try:
             read = read_spec(runs, key)
         except RecordError:
             continue
-        assert read.canonical() == tiny[1].canonical(), (place, bit)
+        assert read.canonical() == tiny_specs[1].canonical(), (place, bit)
 
 
-def test_a_damaged_spec_is_written_again_or_read_from_the_record(runs: RunsFolder, tiny: Tiny, write: Make) -> None:
-    key = write_spec(runs, tiny[0])
+def test_a_damaged_spec_is_written_again_or_read_from_the_record(
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Make
+) -> None:
+    key = write_spec(runs, tiny_specs[0])
     path = runs.run_folder(key) / "spec.json"
     seed = ('"seed": 0', '"seed": 1')
     whole = path.read_bytes()
     replace_text(path, *seed)
     with raises_naming(RecordError, path):
         read_spec(runs, key)
-    write_spec(runs, tiny[0])
+    write_spec(runs, tiny_specs[0])
     assert path.read_bytes() == whole
 
-    write(tiny[0], "done")
+    write_record(tiny_specs[0], "done")
     replace_text(path, *seed)
-    assert read_spec(runs, key) == tiny[0]
+    assert read_spec(runs, key) == tiny_specs[0]
 
 
 @pytest.fixture

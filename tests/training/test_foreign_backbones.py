@@ -55,11 +55,11 @@ def test_two_processes_share_the_statistics_of_foreign_batch_norms(data: Path, t
 @pytest.mark.parametrize("name", soak_except(["convnext_atto", "vit_tiny_patch16_224"], "vit_tiny_patch16_224"))
 @pytest.mark.parametrize("compiler", [compile_correctly, negate_outputs])
 def test_the_check_of_compiled_code_is_not_misled_by_stochastic_depth(
-    name: str, compiler: Any, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    name: str, compiler: Any, runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compile_check, "can_compile_kernels", lambda _device: True)
     backend = Mock(side_effect=compiler)
     with use_compiler(backend.__call__):
-        note = compile_check.check_compilation(write_spec(runs, backbone_spec(name)), place)
+        note = compile_check.check_compilation(write_spec(runs, backbone_spec(name)), run_context)
     assert (note is None) == (compiler is compile_correctly), note
     assert any("gelu" in call.args[0].code for call in backend.call_args_list)

@@ -131,7 +131,7 @@ class DeclaredCluster:
 
 
 @pytest.fixture(autouse=True)
-def _site(elsewhere: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _site(outside_checkout: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_DATA", str(data))
 
 

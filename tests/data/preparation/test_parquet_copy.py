@@ -36,7 +36,7 @@ COLUMNS = {"birdsnap": "common", "aircraft": "variant", "voc2007": "classes"}
 
 
 @pytest.fixture
-def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
     return read_site()
@@ -45,14 +45,14 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(filter(accepts_copy, READ_FROM_FILES), "cars", *COLUMNS))
 def test_every_classification_dataset_accepts_parquet(
-    name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    name: str, site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shrink_dataset(name, monkeypatch)
     to_label = (lambda label: [label]) if dataset_facts(name).record == "labels" else int
     source = write_copy(tmp_path / "copy", FEWER, COLUMNS.get(name, "label"), to_label)
     assert main(["prepare", name, "--source", str(source)]) == 0
     assert main(["prepare", name, "--check"]) == 0
-    assert open_dataset(name, here.data).manifest.counts == {"train": 20, "valid": 5, "test": 10}
+    assert open_dataset(name, site.data).manifest.counts == {"train": 20, "valid": 5, "test": 10}
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_a_wrong_copy_is_refused(
 
 
 @pytest.mark.slow
-def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_copy_has_keys_of_its_own(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
     def list_cells() -> set[tuple[str, str, bool]]:
         return {(one.cell, one.evaluation_key, one.at_paper_scale) for one in expand_table("3", "imagenet").cell_seeds}
@@ -111,7 +111,7 @@ def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: 
         new = list_cells() - seen
         assert {(cell, is_judged) for cell, _, is_judged in new} == {(cell, sizes != FEWER) for cell in of_cars}
         seen = seen | new
-        shutil.rmtree(here.data / "cars")
+        shutil.rmtree(site.data / "cars")
     assert list_cells() == papers
 
 

@@ -99,7 +99,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Path:
+def new_data_dir(tmp_path: Path) -> Path:
     """Return a data directory that does not exist yet."""
     return tmp_path / "data"
 
@@ -109,10 +109,10 @@ def leftovers(directory: Path) -> set[str]:
     return {path.name for path in directory.iterdir() if path.name.startswith(".")}
 
 
-def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, made: Path) -> None:
+def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, new_data_dir: Path) -> None:
     source = owner.read()
-    prepare_dataset("made-up", made, silent, source=folder)
-    dataset = open_dataset("made-up", made)
+    prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    dataset = open_dataset("made-up", new_data_dir)
     for split in ("train", "valid", "test", "train+valid"):
         numbers = sorted(number for part in split.split("+") for number in SPLITS[part])
         beton = Beton(dataset.beton_path(split))
@@ -127,10 +127,10 @@ def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, mad
         assert list(zip(beton.heights[indices], beton.widths[indices], strict=True)) == shapes
 
 
-def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Path) -> None:
+def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, new_data_dir: Path) -> None:
     owner.images[0] = encode_png(generate_picture(0, 0))
-    manifest = prepare_dataset("made-up", made, silent, source=folder)
-    assert json.loads((made / "made-up/manifest.json").read_text()) == json.loads(json.dumps(manifest.__dict__))
+    manifest = prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert json.loads((new_data_dir / "made-up/manifest.json").read_text()) == json.loads(json.dumps(manifest.__dict__))
     assert (manifest.dataset, manifest.version, manifest.split_id, manifest.source) == (
         "made-up",
         3,
@@ -143,39 +143,44 @@ def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Pa
     assert manifest.images == {"converted": {"PNG RGB": 1}, "grey": 0, "small": 12, "skipped": []}
     assert manifest.lists["valid"] == {"images": 2, "sha256": image_list_sha256(np.array([1, 6]))}
     for file, stated in manifest.files.items():
-        told = subprocess.run(["sha256sum", made / "made-up" / file], capture_output=True, text=True, check=True).stdout
-        assert (told.split()[0], (made / "made-up" / file).stat().st_size) == (stated["sha256"], stated["bytes"])
-    assert (made / "made-up/names.txt").read_text().splitlines()[12] == "images/12.jpg"
-    assert {path.name for path in (made / "made-up").iterdir()} == FILES
+        told = subprocess.run(
+            ["sha256sum", new_data_dir / "made-up" / file], capture_output=True, text=True, check=True
+        ).stdout
+        assert (told.split()[0], (new_data_dir / "made-up" / file).stat().st_size) == (
+            stated["sha256"],
+            stated["bytes"],
+        )
+    assert (new_data_dir / "made-up/names.txt").read_text().splitlines()[12] == "images/12.jpg"
+    assert {path.name for path in (new_data_dir / "made-up").iterdir()} == FILES
 
 
-def test_lists_of_images_are_splits(owner: Owner, folder: Path, made: Path, tmp_path: Path) -> None:
+def test_lists_of_images_are_splits(owner: Owner, folder: Path, new_data_dir: Path, tmp_path: Path) -> None:
     """Check that class-balanced subsets, and lists of images added by the user, can be opened like splits.
 
     Two different lists of images cannot have the same name.
     """
-    prepare_dataset("made-up", made, silent, source=folder)
-    half = open_dataset("made-up", made).image_numbers("balanced-50")
+    prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    half = open_dataset("made-up", new_data_dir).image_numbers("balanced-50")
     assert len(half) == 3
     assert set(half) <= set(SPLITS["train"])
     (tmp_path / "mine.txt").write_text("images/6.jpg\nimages/0.jpg\n")
-    written = (made / "made-up/train.beton").stat().st_mtime_ns
+    written = (new_data_dir / "made-up/train.beton").stat().st_mtime_ns
     for _ in range(2):
-        add_image_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
-    dataset = open_dataset("made-up", made)
+        add_image_list("made-up", new_data_dir, "simclr-1", tmp_path / "mine.txt", silent)
+    dataset = open_dataset("made-up", new_data_dir)
     assert dataset.image_numbers("simclr-1").tolist() == [0, 6]
     assert Beton(dataset.beton_path("simclr-1")).indices[dataset.positions("simclr-1")].tolist() == [0, 6]
-    assert (made / "made-up/train.beton").stat().st_mtime_ns == written
+    assert (new_data_dir / "made-up/train.beton").stat().st_mtime_ns == written
     (tmp_path / "mine.txt").write_text("images/3.jpg\n")
-    with raises_naming(DataError, made / "made-up", "simclr-1"):
-        add_image_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
+    with raises_naming(DataError, new_data_dir / "made-up", "simclr-1"):
+        add_image_list("made-up", new_data_dir, "simclr-1", tmp_path / "mine.txt", silent)
     (tmp_path / "mine.txt").write_text("images/4.jpg\n")
     with raises_naming(DataError, "mine.txt", 1, "images/4.jpg", 8):  # image 4 is a test image
-        add_image_list("made-up", made, "other", tmp_path / "mine.txt", silent)
+        add_image_list("made-up", new_data_dir, "other", tmp_path / "mine.txt", silent)
     (tmp_path / "mine.txt").write_text("images/3.jpg\n")
     for title in ("train", "train+valid", "balanced-1", "../up", "A b"):
         with raises_naming(DataError, repr(title)):
-            add_image_list("made-up", made, title, tmp_path / "mine.txt", silent)
+            add_image_list("made-up", new_data_dir, title, tmp_path / "mine.txt", silent)
 
 
 BROKEN = [b"", encode_jpeg(generate_picture(0, 0))[:2000], b"no image", DataError("gone"), OSError("unreadable")]
@@ -183,24 +188,24 @@ BROKEN = [b"", encode_jpeg(generate_picture(0, 0))[:2000], b"no image", DataErro
 
 @pytest.mark.slow
 @pytest.mark.parametrize("image", BROKEN)
-def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, made: Path) -> None:
+def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, new_data_dir: Path) -> None:
     owner.images[7] = image
     with raises_naming(DataError, "images/7.jpg", "--skip-broken"):
-        prepare_dataset("made-up", made, silent, source=folder)
-    assert not (made / "made-up").exists()
-    assert not leftovers(made)
+        prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert not (new_data_dir / "made-up").exists()
+    assert not leftovers(new_data_dir)
 
 
-def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -> None:
+def test_broken_images_can_be_left_out(owner: Owner, folder: Path, new_data_dir: Path) -> None:
     owner.images[7], owner.images[9] = BROKEN[0], BROKEN[1]
     said: list[str] = []
-    manifest = prepare_dataset("made-up", made, said.append, source=folder, skip_broken=True)
+    manifest = prepare_dataset("made-up", new_data_dir, said.append, source=folder, skip_broken=True)
     assert [(one["name"], one["split"]) for one in manifest.images["skipped"]] == [
         ("images/7.jpg", "train"),
         ("images/9.jpg", "test"),
     ]
     assert manifest.counts == {"train": 5, "valid": 2, "test": 3}
-    dataset = open_dataset("made-up", made)
+    dataset = open_dataset("made-up", new_data_dir)
     assert dataset.image_numbers("train").tolist() == [0, 2, 3, 5, 8]
     assert Beton(dataset.beton_path("test")).indices.tolist() == [4, 10, 12]
     assert [sum(mentions(line, f"images/{number}.jpg") for line in said) for number in (7, 9)] == [1, 1]
@@ -222,7 +227,7 @@ def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -
     ],
 )
 def test_another_dataset_is_refused(
-    change: dict[str, Any], names: list[object], owner: Owner, folder: Path, made: Path
+    change: dict[str, Any], names: list[object], owner: Owner, folder: Path, new_data_dir: Path
 ) -> None:
     check_source("made-up", owner.read(), FACTS)
     for name, value in change.items():
@@ -230,49 +235,53 @@ def test_another_dataset_is_refused(
     asked: list[int] = []
     owner.asked = asked.append
     with raises_naming(DataError, "made-up", *names):
-        prepare_dataset("made-up", made, silent, source=folder)
-    assert not (made / "made-up").exists()
+        prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert not (new_data_dir / "made-up").exists()
     assert not asked
 
 
-def test_raw_images_must_have_one_size(owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_raw_images_must_have_one_size(
+    owner: Owner, folder: Path, new_data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that images stored as raw pixels must have the same size, since readers use the file as a single array."""
     replace_facts(monkeypatch, "made-up", replace(FACTS, store="raw"))
     with raises_naming(DataError, "made-up", "{} x {}".format(*generate_picture(0, 0).shape)):
-        prepare_dataset("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", new_data_dir, silent, source=folder)
     owner.images = {number: np.full((4, 6, 3), number, np.uint8) for number in range(13)}
-    assert prepare_dataset("made-up", made, silent, source=folder).encoding == "rgb"
-    assert Beton(made / "made-up/test.beton").pixels(np.arange(4))[:, 0, 0, 0].tolist() == SPLITS["test"]
+    assert prepare_dataset("made-up", new_data_dir, silent, source=folder).encoding == "rgb"
+    assert Beton(new_data_dir / "made-up/test.beton").pixels(np.arange(4))[:, 0, 0, 0].tolist() == SPLITS["test"]
 
 
 @pytest.mark.slow
-def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_targets_must_fit_their_images(
+    owner: Owner, folder: Path, new_data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
 
     replace_facts(monkeypatch, "made-up", replace(FACTS, record="mask"))
     masks = {n: targets.encode_mask(np.zeros(generate_picture(n % 2, n).shape[:2], np.uint8)) for n in range(13)}
     read = owner.read
     owner.labels = [-1] * 13
     owner.read = lambda *_: replace(read(), target=masks.__getitem__)  # type: ignore[method-assign]
-    prepare_dataset("made-up", made, silent, source=folder)
-    assert Beton(made / "made-up/train.beton").target(0) == masks[0]
-    shutil.rmtree(made)
+    prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert Beton(new_data_dir / "made-up/train.beton").target(0) == masks[0]
+    shutil.rmtree(new_data_dir)
     masks[3] = targets.encode_mask(np.zeros((4, 4), np.uint8))
     with pytest.raises(DataError, match=r"images/3.jpg"):
-        prepare_dataset("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", new_data_dir, silent, source=folder)
 
 
 def test_a_damaged_dataset_behind_a_link_is_replaced_and_its_files_stay(
-    owner: Owner, folder: Path, made: Path, tmp_path: Path
+    owner: Owner, folder: Path, new_data_dir: Path, tmp_path: Path
 ) -> None:
     linked = tmp_path / "other-disk"
     linked.mkdir()
     (linked / "manifest.json").write_text("damaged")
-    made.mkdir()
-    (made / "made-up").symlink_to(linked)
-    prepare_dataset("made-up", made, silent, source=folder)
-    assert len(open_dataset("made-up", made).positions("test")) == len(owner.splits["test"])
+    new_data_dir.mkdir()
+    (new_data_dir / "made-up").symlink_to(linked)
+    prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert len(open_dataset("made-up", new_data_dir).positions("test")) == len(owner.splits["test"])
     assert (linked / "manifest.json").read_text() == "damaged"
-    assert not leftovers(made)
+    assert not leftovers(new_data_dir)
 
 
 def test_preparing_again_does_nothing(data: Path) -> None:
@@ -334,26 +343,26 @@ def test_a_killed_preparation_is_resumed(
 
 
 def test_a_preparation_is_not_resumed_with_other_images(
-    owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch
+    owner: Owner, folder: Path, new_data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
     monkeypatch.setattr(prepare, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
     owner.images[9] = b""
     with pytest.raises(DataError, match=r"images/9\.jpg"):
-        prepare_dataset("made-up", made, silent, source=folder)
-    assert leftovers(made) == {".made-up.partial", ".made-up.journal.partial"}
+        prepare_dataset("made-up", new_data_dir, silent, source=folder)
+    assert leftovers(new_data_dir) == {".made-up.partial", ".made-up.journal.partial"}
     owner.images[9] = encode_jpeg(generate_picture(1, 9))
     owner.labels[0] = 1
     asked: list[int] = []
     owner.asked = asked.append
-    prepare_dataset("made-up", made, silent, source=folder)
+    prepare_dataset("made-up", new_data_dir, silent, source=folder)
     assert set(asked) == set(range(13)) - {11}
-    assert Beton(made / "made-up/train.beton").labels[0] == 1
-    assert not leftovers(made)
+    assert Beton(new_data_dir / "made-up/train.beton").labels[0] == 1
+    assert not leftovers(new_data_dir)
 
 
 @pytest.mark.slow
-def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, made: Path) -> None:
+def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, new_data_dir: Path) -> None:
     started = threading.Event()
     waiting = threading.Event()
     said = []
@@ -367,13 +376,13 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
         waiting.set()
 
     owner.asked = asked
-    first = threading.Thread(target=prepare_dataset, args=("made-up", made, silent), kwargs={"source": folder})
+    first = threading.Thread(target=prepare_dataset, args=("made-up", new_data_dir, silent), kwargs={"source": folder})
     first.start()
     assert started.wait(20)
-    prepare_dataset("made-up", made, say, source=folder)
+    prepare_dataset("made-up", new_data_dir, say, source=folder)
     first.join()
     _waits, finds_it_prepared = said
-    assert mentions(finds_it_prepared, made / "made-up")
+    assert mentions(finds_it_prepared, new_data_dir / "made-up")
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ from tests.support.messages import mentions, raises_naming
 
 
 @pytest.fixture
-def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     """Return the settings for an empty results folder and an empty data folder."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
@@ -30,7 +30,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
 
 @pytest.mark.slow
 def test_one_command_prepares_smaller_images_and_adds_a_list(
-    here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    site: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     facts = dataset_facts("imagenet-synthetic")
     find_reader("imagenet").write_synthetic(tmp_path / "official", facts)
@@ -41,7 +41,7 @@ def test_one_command_prepares_smaller_images_and_adds_a_list(
         source = ["--source", str(tmp_path / "official"), "--skip-broken", "--list", f"simclr-1={tmp_path / 'few.txt'}"]
         assert main(["prepare", "imagenet", "--longest-side", "256", *source]) == 0
     told = capsys.readouterr().out.splitlines()
-    manifest = json.loads((here.data / "imagenet-256px/manifest.json").read_text())
+    manifest = json.loads((site.data / "imagenet-256px/manifest.json").read_text())
     ((reason, count),) = manifest["images"]["converted"].items()
     assert any(mentions(line, reason, count, 80) for line in told)
     assert any(mentions(line, "simclr-1", len(names[::20])) for line in told)
@@ -62,7 +62,7 @@ def test_options_select_the_same_dataset_as_the_full_name(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_prepare_without_arguments_lists_every_dataset(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["prepare"]) == 0
     before = capsys.readouterr().out.splitlines()
     assert main(["prepare", "digits"]) == 0
@@ -76,7 +76,7 @@ def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytes
 
 
 @pytest.mark.slow
-def test_a_dataset_in_an_old_format_is_not_listed_as_prepared(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_dataset_in_an_old_format_is_not_listed_as_prepared(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     def list_digits() -> str:
         capsys.readouterr()
         assert main(["prepare"]) == 0
@@ -84,7 +84,7 @@ def test_a_dataset_in_an_old_format_is_not_listed_as_prepared(here: Site, capsys
 
     absent = list_digits()
     assert main(["prepare", "digits"]) == 0
-    manifest = here.data / "digits/manifest.json"
+    manifest = site.data / "digits/manifest.json"
     manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"format": 2}))
     outdated = list_digits()
     assert outdated.startswith(absent)
@@ -102,7 +102,7 @@ def test_a_dataset_in_an_old_format_is_not_listed_as_prepared(here: Site, capsys
     ],
 )
 def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
-    command: list[str], names: list[object], here: Site, capsys: pytest.CaptureFixture[str]
+    command: list[str], names: list[object], site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["prepare", *command]) == 2
     told = capsys.readouterr()
@@ -111,26 +111,26 @@ def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
 
 
 @pytest.mark.slow
-def test_a_sweep_generates_only_synthetic_datasets(here: Site) -> None:
-    generate_missing_datasets({"flowers", "flowers-synthetic"}, here.data)
-    assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-synthetic"]
+def test_a_sweep_generates_only_synthetic_datasets(site: Site) -> None:
+    generate_missing_datasets({"flowers", "flowers-synthetic"}, site.data)
+    assert [path.parent.name for path in site.data.glob("*/manifest.json")] == ["flowers-synthetic"]
 
 
 @pytest.mark.slow
-def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> None:
-    generate_missing_datasets({"digits"}, here.data)
-    require_image_lists({("digits", "train"), ("digits", "balanced-10")}, here.data)
+def test_a_missing_list_of_images_is_reported_before_the_sweep(site: Site) -> None:
+    generate_missing_datasets({"digits"}, site.data)
+    require_image_lists({("digits", "train"), ("digits", "balanced-10")}, site.data)
     with raises_naming(ConfigError, "harness prepare digits --list simclr-1=FILE"):
-        require_image_lists({("digits", "simclr-1"), ("digits", "train")}, here.data)
+        require_image_lists({("digits", "simclr-1"), ("digits", "train")}, site.data)
 
 
-def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(here: Site) -> None:
-    assert find_missing_datasets({"flowers-synthetic", "digits"}, here.data) == {}
-    damaged = here.data / "dtd" / "manifest.json"
+def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(site: Site) -> None:
+    assert find_missing_datasets({"flowers-synthetic", "digits"}, site.data) == {}
+    damaged = site.data / "dtd" / "manifest.json"
     damaged.parent.mkdir(parents=True)
     damaged.write_text("{")
-    found = find_missing_datasets({"pets", "dtd", "digits"}, here.data)
+    found = find_missing_datasets({"pets", "dtd", "digits"}, site.data)
     assert list(found) == ["dtd", "pets"]
     assert isinstance(found["dtd"].__cause__, json.JSONDecodeError)
     assert all(mentions(error.remedy, command_to_prepare(name)) for name, error in found.items())
-    assert (count_images("dtd", here.data), count_images("pets", here.data)) == ({}, {})
+    assert (count_images("dtd", site.data), count_images("pets", site.data)) == ({}, {})

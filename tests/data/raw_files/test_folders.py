@@ -41,7 +41,7 @@ def pristine(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
+def generate_files(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     """Return a function that generates the files of a dataset at the first call, and returns their folder."""
     roots: dict[str, Path] = {}
 
@@ -130,9 +130,11 @@ EXTRA = {
 
 
 @pytest.mark.parametrize("name", EXTRA)
-def test_an_extra_or_a_lost_class_folder_is_refused(name: str, made: Callable[[str], Path], tmp_path: Path) -> None:
+def test_an_extra_or_a_lost_class_folder_is_refused(
+    name: str, generate_files: Callable[[str], Path], tmp_path: Path
+) -> None:
     """Check that an additional or missing class folder is refused, since labels follow from the order of folders."""
-    root = _copy(made(name), tmp_path)
+    root = _copy(generate_files(name), tmp_path)
     (root / EXTRA[name] / "Aardvark").mkdir()
     _refused(name, root, EXTRA[name], 6, 5, "Aardvark")
     for folder in sorted((root / EXTRA[name]).iterdir())[:2]:
@@ -144,10 +146,10 @@ def test_an_extra_or_a_lost_class_folder_is_refused(name: str, made: Callable[[s
     ("name", "file"), [("sun397", "SUN397/ClassName.txt"), ("aircraft", "fgvc-aircraft-2013b/data/variants.txt")]
 )
 def test_a_class_list_of_another_length_is_refused(
-    name: str, file: str, made: Callable[[str], Path], tmp_path: Path
+    name: str, file: str, generate_files: Callable[[str], Path], tmp_path: Path
 ) -> None:
     """Check that a list with too many classes is refused, since the order of this list defines the labels."""
-    root = _copy(made(name), tmp_path)
+    root = _copy(generate_files(name), tmp_path)
     _write(root / file, (root / file).read_text() + "/z/zoo\n")
     _refused(name, root, file, 6, 5)
 
@@ -161,8 +163,10 @@ FILES = [
 
 
 @pytest.mark.parametrize(("name", "file"), FILES)
-def test_a_missing_annotation_file_is_named(name: str, file: str, made: Callable[[str], Path], tmp_path: Path) -> None:
-    root = _copy(made(name), tmp_path)
+def test_a_missing_annotation_file_is_named(
+    name: str, file: str, generate_files: Callable[[str], Path], tmp_path: Path
+) -> None:
+    root = _copy(generate_files(name), tmp_path)
     data = (root / file).read_bytes()
     (root / file).unlink()
     missing = _refused(name, root, file, find_reader(name).WHERE)
@@ -186,25 +190,25 @@ def test_a_missing_annotation_file_is_named(name: str, file: str, made: Callable
     ],
 )
 def test_an_invalid_line_is_named(
-    name: str, file: str, line: str, names: list[object], made: Callable[[str], Path], tmp_path: Path
+    name: str, file: str, line: str, names: list[object], generate_files: Callable[[str], Path], tmp_path: Path
 ) -> None:
-    root = _copy(made(name), tmp_path)
+    root = _copy(generate_files(name), tmp_path)
     _write(root / file, (root / file).read_text() + line + "\n")
     _refused(name, root, *names)
 
 
-def test_an_image_in_two_splits_is_refused(made: Callable[[str], Path], tmp_path: Path) -> None:
-    root = _copy(made("dtd"), tmp_path)
+def test_an_image_in_two_splits_is_refused(generate_files: Callable[[str], Path], tmp_path: Path) -> None:
+    root = _copy(generate_files("dtd"), tmp_path)
     lists = root / "dtd/labels"
     first = (lists / "train1.txt").read_text().splitlines()[0]
     _write(lists / "test1.txt", "\n".join([first, *(lists / "test1.txt").read_text().splitlines()[1:]]))
     _refused("dtd", root, 1, f"images/{first}")
 
 
-def test_matlab_labels_out_of_range_are_named(made: Callable[[str], Path], tmp_path: Path) -> None:
+def test_matlab_labels_out_of_range_are_named(generate_files: Callable[[str], Path], tmp_path: Path) -> None:
     from scipy.io import loadmat, savemat  # noqa: PLC0415 - used by this test only
 
-    root = _copy(made("flowers"), tmp_path / "flowers")
+    root = _copy(generate_files("flowers"), tmp_path / "flowers")
     path = root / "flowers-102/imagelabels.mat"
     labels = loadmat(path)["labels"]
     path.unlink()
@@ -214,7 +218,7 @@ def test_matlab_labels_out_of_range_are_named(made: Callable[[str], Path], tmp_p
     _refused("flowers", root, "setid.mat", 31, 30)
     savemat(path, {"strange": labels})
     _refused("flowers", root, "imagelabels.mat", "labels")
-    root = _copy(made("cars"), tmp_path / "cars")
+    root = _copy(generate_files("cars"), tmp_path / "cars")
     test = root / "stanford_cars/cars_test_annos_withlabels.mat"
     rows = loadmat(test)["annotations"]
     rows[0, 2]["class"] = 9
@@ -270,9 +274,9 @@ def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], 
 
 
 @pytest.fixture
-def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
+def nested(generate_files: Callable[[str], Path], tmp_path: Path) -> Path:
     """Return Caltech-101 as it is distributed today: the older archive inside a zip file."""
-    _pack(made("caltech101") / "101_ObjectCategories", tmp_path / "101_ObjectCategories.tar.gz")
+    _pack(generate_files("caltech101") / "101_ObjectCategories", tmp_path / "101_ObjectCategories.tar.gz")
     with zipfile.ZipFile(tmp_path / "caltech-101.zip", "w") as zipped:
         zipped.write(tmp_path / "101_ObjectCategories.tar.gz", "caltech-101/101_ObjectCategories.tar.gz")
         zipped.writestr("__MACOSX/._caltech-101", b"")
@@ -280,35 +284,38 @@ def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_the_nested_archive_of_caltech101_can_be_read_twice(nested: Path, made: Callable[[str], Path]) -> None:
+def test_the_nested_archive_of_caltech101_can_be_read_twice(
+    nested: Path, generate_files: Callable[[str], Path]
+) -> None:
     reader = find_reader("caltech101")
     facts = _facts("caltech101")
-    whole = reader.read(made("caltech101"), facts)
+    whole = reader.read(generate_files("caltech101"), facts)
     _same(reader.read(nested, facts), whole)
     _same(reader.read(nested, facts), whole)
 
 
-def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path], tmp_path: Path) -> None:
+def test_names_do_not_depend_on_the_layout_of_folders(generate_files: Callable[[str], Path], tmp_path: Path) -> None:
     """Check that image names do not depend on the layout of folders, since names decide the validation split.
 
     For example, the download script of Birdsnap puts images one folder deeper.
     """
-    root = _copy(made("birdsnap"), tmp_path)
+    root = _copy(generate_files("birdsnap"), tmp_path)
     (root / "birdsnap/download").mkdir()
     (root / "birdsnap/images").rename(root / "birdsnap/download/images")
     reader = find_reader("birdsnap")
     facts = _facts("birdsnap")
-    _same(reader.read(root / "birdsnap", facts), reader.read(made("birdsnap"), facts))
-    root = _copy(made("sun397"), tmp_path / "sun")
+    _same(reader.read(root / "birdsnap", facts), reader.read(generate_files("birdsnap"), facts))
+    root = _copy(generate_files("sun397"), tmp_path / "sun")
     for path in (root / "Partitions").iterdir():
         path.rename(root / "SUN397" / path.name)
     _same(
-        find_reader("sun397").read(root, _facts("sun397")), find_reader("sun397").read(made("sun397"), _facts("sun397"))
+        find_reader("sun397").read(root, _facts("sun397")),
+        find_reader("sun397").read(generate_files("sun397"), _facts("sun397")),
     )
 
 
-def test_an_image_that_cannot_be_read_is_named(made: Callable[[str], Path], tmp_path: Path) -> None:
-    root = _copy(made("dtd"), tmp_path)
+def test_an_image_that_cannot_be_read_is_named(generate_files: Callable[[str], Path], tmp_path: Path) -> None:
+    root = _copy(generate_files("dtd"), tmp_path)
     source = find_reader("dtd").read(root, _facts("dtd"))
     (root / "dtd" / source.names[3]).unlink()
     with raises_naming(DataError, source.names[3], "No such file"):

@@ -29,7 +29,7 @@ Reader = Callable[[Path, DatasetFacts], SourceDataset]
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def raw_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of CIFAR-10 and CIFAR-100."""
     target = tmp_path_factory.mktemp("cifar")
     cifar10.write_synthetic(target, TEN)
@@ -38,9 +38,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def home(made: Path, tmp_path: Path) -> Path:
+def home(raw_folder: Path, tmp_path: Path) -> Path:
     """Return a copy of the generated datasets that a test may damage."""
-    return shutil.copytree(made, tmp_path / "set")
+    return shutil.copytree(raw_folder, tmp_path / "set")
 
 
 def in_parquet(source: SourceDataset, target: Path, label: str, group: int = 30) -> Path:
@@ -58,13 +58,13 @@ def in_parquet(source: SourceDataset, target: Path, label: str, group: int = 30)
     ("read", "facts", "theirs"), [(cifar10.read, TEN, "CIFAR10"), (cifar100.read, HUNDRED, "CIFAR100")]
 )
 def test_images_and_labels_equal_torchvisions(
-    made: Path, read: Reader, facts: DatasetFacts, theirs: str, monkeypatch: pytest.MonkeyPatch
+    raw_folder: Path, read: Reader, facts: DatasetFacts, theirs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kind = getattr(datasets, theirs)
     monkeypatch.setattr(kind, "_check_integrity", lambda _: True)  # only the real files have the expected hashes
     monkeypatch.setattr("torchvision.datasets.cifar.check_integrity", lambda *_: True)
-    source = read(made, facts)
-    sets = [kind(str(made), train=train) for train in (True, False)]
+    source = read(raw_folder, facts)
+    sets = [kind(str(raw_folder), train=train) for train in (True, False)]
     pixels = np.concatenate([each.data for each in sets])
     np.testing.assert_array_equal([source.image(number) for number in range(len(source.names))], pixels)
     np.testing.assert_array_equal(source.labels, [label for each in sets for label in each.targets])
@@ -75,9 +75,9 @@ def test_images_and_labels_equal_torchvisions(
     assert source.splits["test"].tolist() == list(range(150, 200))
 
 
-def test_validation_images_are_balanced_or_random(made: Path) -> None:
-    ten = cifar10.read(made, TEN)
-    hundred = cifar100.read(made, HUNDRED)
+def test_validation_images_are_balanced_or_random(raw_folder: Path) -> None:
+    ten = cifar10.read(raw_folder, TEN)
+    hundred = cifar100.read(raw_folder, HUNDRED)
     np.testing.assert_array_equal(np.bincount(ten.labels[ten.splits["valid"]]), [6] * 5)
     order = sorted(range(150), key=lambda number: hashlib.sha256(f"cifar100/train/{number}".encode()).digest())
     assert hundred.splits["valid"].tolist() == sorted(order[:30])
@@ -89,9 +89,9 @@ def test_validation_images_are_balanced_or_random(made: Path) -> None:
     [(cifar10.read, TEN, "label", "plain_text"), (cifar100.read, HUNDRED, "fine_label", "cifar100")],
 )
 def test_parquet_files_and_pickles_give_the_same_samples(
-    made: Path, tmp_path: Path, read: Reader, facts: DatasetFacts, label: str, folder: str
+    raw_folder: Path, tmp_path: Path, read: Reader, facts: DatasetFacts, label: str, folder: str
 ) -> None:
-    expected = read(made, facts)
+    expected = read(raw_folder, facts)
     target = in_parquet(expected, tmp_path / folder, label)
     for place in (target, tmp_path):
         source = read(place, facts)
@@ -189,8 +189,8 @@ def test_missing_parts_are_named(home: Path) -> None:
 
 
 @pytest.mark.slow
-def test_damaged_parquet_files_are_named(made: Path, tmp_path: Path) -> None:
-    source = cifar10.read(made, TEN)
+def test_damaged_parquet_files_are_named(raw_folder: Path, tmp_path: Path) -> None:
+    source = cifar10.read(raw_folder, TEN)
     large = replace(source, image=lambda _: np.zeros((32, 33, 3), dtype=np.uint8))
     with raises_naming(DataError, 3, (32, 33)):
         cifar10.read(in_parquet(large, tmp_path / "large", "label"), TEN).image(3)

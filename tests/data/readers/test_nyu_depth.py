@@ -21,7 +21,7 @@ FACTS = dataset_facts("nyu-depth-synthetic")
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def raw_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth."""
     target = tmp_path_factory.mktemp("nyu")
     write_synthetic(target, FACTS)
@@ -29,9 +29,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def home(made: Path, tmp_path: Path) -> Path:
+def home(raw_folder: Path, tmp_path: Path) -> Path:
     """Return a copy of the generated dataset that a test may damage."""
-    shutil.copytree(made, tmp_path / "set")
+    shutil.copytree(raw_folder, tmp_path / "set")
     return tmp_path / "set"
 
 
@@ -90,11 +90,11 @@ def test_a_broken_file_is_named(home: Path, damage: object, cause: type) -> None
 
 
 @pytest.mark.slow
-def test_the_archives_of_hugging_face_give_the_same_dataset(made: Path, tmp_path: Path) -> None:
-    whole = read(made, FACTS)
+def test_the_archives_of_hugging_face_give_the_same_dataset(raw_folder: Path, tmp_path: Path) -> None:
+    whole = read(raw_folder, FACTS)
     for number, name in enumerate(reversed(whole.names)):
         with tarfile.open(tmp_path / f"{name.split('/')[0]}-{number % 2:06d}.tar", "a") as shard:
-            shard.add(made / "nyudepthv2" / name, name)
+            shard.add(raw_folder / "nyudepthv2" / name, name)
     sharded = read(tmp_path, FACTS)
     assert sharded.names == whole.names
     np.testing.assert_equal(sharded.splits, whole.splits)

@@ -25,7 +25,7 @@ COUNT = 40
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def raw_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth's MATLAB files."""
     target = tmp_path_factory.mktemp("nyu")
     nyu_depth_labelled.write_synthetic(target, FACTS)
@@ -33,9 +33,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def home(made: Path, tmp_path: Path) -> Path:
+def home(raw_folder: Path, tmp_path: Path) -> Path:
     """Return a copy of the generated dataset that a test may damage."""
-    shutil.copytree(made, tmp_path / "set")
+    shutil.copytree(raw_folder, tmp_path / "set")
     return tmp_path / "set"
 
 

@@ -19,7 +19,7 @@ FACTS = dataset_facts("places365-synthetic")
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def raw_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of Places365."""
     target = tmp_path_factory.mktemp("places365")
     write_synthetic(target, FACTS)
@@ -27,9 +27,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def home(made: Path, tmp_path: Path) -> Path:
+def home(raw_folder: Path, tmp_path: Path) -> Path:
     """Return the folder `places365` in a copy of the generated dataset that a test may damage."""
-    shutil.copytree(made, tmp_path / "set")
+    shutil.copytree(raw_folder, tmp_path / "set")
     return tmp_path / "set/places365"
 
 

@@ -24,7 +24,7 @@ SIZES = {"train": 120, "valid": 30, "test": 50}
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def raw_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of VOC 2007 and VOC 2012."""
     target = tmp_path_factory.mktemp("voc")
     voc2007.write_synthetic(target, LABELS)
@@ -33,9 +33,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def home(made: Path, tmp_path: Path) -> Path:
+def home(raw_folder: Path, tmp_path: Path) -> Path:
     """Return a copy of the generated datasets that a test may damage."""
-    return shutil.copytree(made, tmp_path / "set")
+    return shutil.copytree(raw_folder, tmp_path / "set")
 
 
 @pytest.fixture
@@ -49,20 +49,20 @@ def images(source: SourceDataset, split: str) -> list[str]:
     return [Path(source.names[number]).stem for number in source.splits[split]]
 
 
-def objects(made: Path, split: str) -> list[tuple[str, str, list[dict]]]:
+def objects(raw_folder: Path, split: str) -> list[tuple[str, str, list[dict]]]:
     """Return the name, the path and the objects of each image, as read by torchvision."""
-    theirs = VOCDetection(str(made), year="2007", image_set=split)
+    theirs = VOCDetection(str(raw_folder), year="2007", image_set=split)
     found = [theirs[number][1]["annotation"]["object"] for number in range(len(theirs))]
     return [(Path(path).stem, path, each) for path, each in zip(theirs.images, found, strict=True)]
 
 
-def test_boxes_equal_torchvisions(made: Path) -> None:
-    source = voc2007_boxes.read(made, BOXES)
+def test_boxes_equal_torchvisions(raw_folder: Path) -> None:
+    source = voc2007_boxes.read(raw_folder, BOXES)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert source.classes == CLASSES[:5]
     difficult = 0
     for split, owner in (("train", "train"), ("valid", "val"), ("test", "test")):
-        expected = objects(made, owner)
+        expected = objects(raw_folder, owner)
         assert images(source, split) == [image for image, _, _ in expected]
         for number, (_, path, found) in zip(source.splits[split].tolist(), expected, strict=True):
             boxes = decode_boxes(source.target(number))
@@ -78,13 +78,13 @@ def test_boxes_equal_torchvisions(made: Path) -> None:
     assert difficult > 10
 
 
-def test_labels_agree_with_the_boxes(made: Path) -> None:
-    source = voc2007.read(made, LABELS)
+def test_labels_agree_with_the_boxes(raw_folder: Path) -> None:
+    source = voc2007.read(raw_folder, LABELS)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert (source.labels == -1).all()
     seen = set()
     for split, owner in (("train", "train"), ("valid", "val"), ("test", "test")):
-        expected = objects(made, owner)
+        expected = objects(raw_folder, owner)
         assert images(source, split) == [image for image, _, _ in expected]
         for number, (_, _, found) in zip(source.splits[split].tolist(), expected, strict=True):
             for name, flag in zip(CLASSES, decode_labels(source.target(number)).tolist(), strict=False):
@@ -100,27 +100,27 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
 
 
 @pytest.fixture
-def archives(made: Path, tmp_path: Path) -> Path:
+def archives(raw_folder: Path, tmp_path: Path) -> Path:
     """Return a folder with the two archives of VOC 2007, which contain the same folders."""
-    tests = {*images(voc2007_boxes.read(made, BOXES), "test")}
+    tests = {*images(voc2007_boxes.read(raw_folder, BOXES), "test")}
     target = tmp_path / "archives"
     target.mkdir()
     for archive, is_test in (("VOCtrainval_06-Nov-2007.tar", False), ("VOCtest_06-Nov-2007.tar", True)):
         with tarfile.open(target / archive, "w") as tar:
-            for path in sorted((made / "VOCdevkit/VOC2007").rglob("*")):
+            for path in sorted((raw_folder / "VOCdevkit/VOC2007").rglob("*")):
                 if path.is_file() and (path.stem in tests or path.stem.endswith("test")) == is_test:
-                    tar.add(path, path.relative_to(made))
+                    tar.add(path, path.relative_to(raw_folder))
     return target
 
 
 @pytest.mark.slow
-def test_the_two_archives_are_read_as_one_folder(made: Path, archives: Path) -> None:
-    expected = voc2007_boxes.read(made, BOXES)
+def test_the_two_archives_are_read_as_one_folder(raw_folder: Path, archives: Path) -> None:
+    expected = voc2007_boxes.read(raw_folder, BOXES)
     source = voc2007_boxes.read(archives, BOXES)
     assert source.names == expected.names
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
     assert voc2007.read(archives, LABELS).names == expected.names
-    assert voc2007.read(made / "VOCdevkit/VOC2007", LABELS).names == expected.names
+    assert voc2007.read(raw_folder / "VOCdevkit/VOC2007", LABELS).names == expected.names
 
 
 @pytest.mark.slow
@@ -166,22 +166,22 @@ def test_parts_of_objects_are_ignored(home: Path, voc: Path) -> None:
         source.target(0)
 
 
-def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
+def test_masks_equal_torchvisions(raw_folder: Path, tmp_path: Path) -> None:
     """Check the segmentation masks and the splits against torchvision.
 
     If an image has both a VOC mask and a mask of the SBD dataset, the VOC mask is used.
     """
-    source = voc2012.read(made, MASKS)
+    source = voc2012.read(raw_folder, MASKS)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert source.classes == ("background", *CLASSES[:4])
-    sbd = shutil.copytree(made / "benchmark_RELEASE/dataset", tmp_path / "sbd")
+    sbd = shutil.copytree(raw_folder / "benchmark_RELEASE/dataset", tmp_path / "sbd")
     expected = {}
     for split in ("train", "val"):
         theirs = SBDataset(str(sbd), split, mode="segmentation")
         expected |= {Path(path).stem: np.array(theirs[number][1]) for number, path in enumerate(theirs.images)}
     extra = {*expected}
     for split in ("train", "val"):
-        voc = VOCSegmentation(str(made), year="2012", image_set=split)
+        voc = VOCSegmentation(str(raw_folder), year="2012", image_set=split)
         held = {Path(path).stem: np.array(voc[number][1]) for number, path in enumerate(voc.images)}
         expected |= held
         assert extra & {*held}, "the lists of the synthetic dataset must overlap like those of the real dataset"
@@ -194,8 +194,8 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Path) -> None:
-    expected = voc2012.read(made, MASKS)
+def test_both_distributions_of_the_sbd_give_the_same_masks(raw_folder: Path, home: Path) -> None:
+    expected = voc2012.read(raw_folder, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
     (voc / "SegmentationClassAug").mkdir()
     train_aug = sorted(images(expected, "train") + images(expected, "valid"))

@@ -12,7 +12,7 @@ from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.data.storage.prepared_dataset import open_dataset
 from tests.support.messages import mentions, raises_naming
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 
 
 @pytest.fixture

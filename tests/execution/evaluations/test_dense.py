@@ -40,12 +40,12 @@ RESNETS = {
 
 
 def ended(
-    runs: RunsFolder, place: RunContext, data: Path, spec: DetectionSpec | DepthSpec | SegmentationSpec
+    runs: RunsFolder, run_context: RunContext, data: Path, spec: DetectionSpec | DepthSpec | SegmentationSpec
 ) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
-    return execute_run(write_spec(runs, spec), place)
+    return execute_run(write_spec(runs, spec), run_context)
 
 
 def printed(table: str, cell: str) -> set[str]:
@@ -65,22 +65,24 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
 
 
 @pytest.mark.slow
-def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
+def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, run_context: RunContext, data: Path) -> None:
     spec = expand_table("4a", "laptop", 1, "byol_detection").cell_seeds[0].evaluation
     assert isinstance(spec, DetectionSpec)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0, test_edge=32)
-    record = ended(runs, place, data, small)
+    record = ended(runs, run_context, data, small)
     check_tested_once(runs, record, small)
     assert set(record.results) == printed("4a", "byol_detection")
     assert 0 <= record.results["detection.ap50"] <= 100
 
 
 @pytest.mark.slow
-def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
+def test_a_depth_estimation_reports_the_metrics_of_table_4b(
+    runs: RunsFolder, run_context: RunContext, data: Path
+) -> None:
     spec = expand_table("4b", "laptop", 1, "byol").cell_seeds[0].evaluation
     assert isinstance(spec, DepthSpec)
     small = replace(spec, **SMALL)
-    record = ended(runs, place, data, small)
+    record = ended(runs, run_context, data, small)
     check_tested_once(runs, record, small)
     assert set(record.results) == printed("4b", "byol")
 
@@ -109,14 +111,14 @@ def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
 @pytest.mark.parametrize("shape", soak_except(RESNETS, "bottleneck-20-1x5-1x7-2x9-1x11"))
 @pytest.mark.parametrize("kind", ["segmentation", "depth", "detection"])
 def test_a_dense_task_ends_with_finite_scores(
-    kind: str, shape: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
+    kind: str, shape: str, runs: RunsFolder, run_context: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check odd numbers of channels, a stride of 8, and paddings that change the size of the maps."""
     monkeypatch.setattr(evaluate, "load_encoder", lambda _runs, _key: build_imported_encoder(shape, 1, RESNETS[shape]))
     spec = short_evaluation(kind)
     prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
-    record = execute_run(write_spec(runs, spec), place)
+    record = execute_run(write_spec(runs, spec), run_context)
     assert record.state == "done"
     assert record.results
     assert all(map(math.isfinite, record.results.values()))

@@ -44,10 +44,10 @@ UPDATES, BATCH = 17, 64
 
 
 @pytest.fixture
-def plain(tiny: tuple[PretrainSpec, LinearSpec]) -> LinearSpec:
+def plain(tiny_specs: tuple[PretrainSpec, LinearSpec]) -> LinearSpec:
     """Return a linear evaluation of an untrained encoder, 1 epoch long."""
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
-    return replace(tiny[1], subject=run_key(encoder))
+    return replace(tiny_specs[1], subject=run_key(encoder))
 
 
 @pytest.fixture
@@ -57,11 +57,11 @@ def clipped(plain: LinearSpec) -> LinearSpec:
 
 
 @pytest.fixture
-def alone(runs: RunsFolder, place: RunContext) -> Callable[[LinearSpec], Record]:
+def alone(runs: RunsFolder, run_context: RunContext) -> Callable[[LinearSpec], Record]:
     """Return a function that executes an evaluation by itself, in a separate folder of runs."""
 
     def run(spec: LinearSpec) -> Record:
-        elsewhere = replace(place, runs=str(runs.path.with_name("alone")))
+        elsewhere = replace(run_context, runs=str(runs.path.with_name("alone")))
         return execute_run(put(RunsFolder(runs.path.with_name("alone")), spec), elsewhere)
 
     return run
@@ -126,7 +126,7 @@ def check(runs: RunsFolder, spec: LinearSpec, alone: Callable[[LinearSpec], Reco
 @pytest.mark.slow
 def test_two_evaluations_together_equal_separate_runs(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     plain: LinearSpec,
     clipped: LinearSpec,
     alone: Callable[[LinearSpec], Record],
@@ -134,7 +134,7 @@ def test_two_evaluations_together_equal_separate_runs(
 ) -> None:
     first = put(runs, plain)
     second = put(runs, clipped)
-    record = execute_run(first, place, [second])
+    record = execute_run(first, run_context, [second])
     assert record == runs.read(first)
     together_images = sum(images)
     images.clear()
@@ -142,55 +142,55 @@ def test_two_evaluations_together_equal_separate_runs(
         check(runs, spec, alone)
     assert together_images == sum(images) - UPDATES * BATCH
     assert runs.read(second) is not None
-    assert execute_run(second, place) == runs.read(second), "a finished evaluation must not be repeated"
+    assert execute_run(second, run_context) == runs.read(second), "a finished evaluation must not be repeated"
 
 
 @pytest.mark.slow
 def test_the_shared_encoder_is_compiled_once(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the shared encoder is compiled once, because each copy would cost memory and minutes."""
     compiled: list[ResNet] = []
 
     monkeypatch.setattr(frozen_encoder, "compile_blocks", compiled.append)
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    assert execute_run(keys[0], replace(place, compiles=True), keys[1:]).state == "done"
+    assert execute_run(keys[0], replace(run_context, compiles=True), keys[1:]).state == "done"
     assert len(compiled) == 1
 
 
 @pytest.mark.slow
 def test_forbidding_compilation_covers_the_colours(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run on an accelerator that must not compile also switches off the functions compiled elsewhere."""
     monkeypatch.setattr("harness.execution.run.is_accelerator", lambda _device: True)
     backend = mock.Mock()
     with torch.compiler.set_stance("default"):  # restores the stance
-        assert execute_run(put(runs, plain), replace(place, compiles=False)).state == "done"
+        assert execute_run(put(runs, plain), replace(run_context, compiles=False)).state == "done"
         torch.compile(lambda x: x + 1, backend=backend)(torch.ones(2))
     backend.assert_not_called()
 
 
-def rank_main(_rank: int, place: RunContext, specs: list[LinearSpec]) -> None:
+def rank_main(_rank: int, run_context: RunContext, specs: list[LinearSpec]) -> None:
     """Train all evaluations together, and then each one separately, as one of the two ranks that share the work."""
     keys = [run_key(spec) for spec in specs]
     # this process has no pytest fixtures, so it must itself prevent the deletion of checkpoints
     with mock.patch.object(active_run, "delete_checkpoints"):
-        execute_run(keys[0], place, keys[1:])
+        execute_run(keys[0], run_context, keys[1:])
         for key in keys:
-            execute_run(key, replace(place, runs=str(Path(place.runs).with_name("alone"))))
+            execute_run(key, replace(run_context, runs=str(Path(run_context.runs).with_name("alone"))))
 
 
 @pytest.mark.soak
 def test_three_evaluations_on_two_ranks_equal_separate_runs(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     specs = [plain, replace(plain, learning_rates=(1e38,)), clipped]
     other = RunsFolder(runs.path.with_name("alone"))
     for spec in specs:
         put(runs, spec)
         put(other, spec)
-    run_on_two_ranks(rank_main, place, specs)
+    run_on_two_ranks(rank_main, run_context, specs)
     for spec in (plain, clipped):
         check(runs, spec, lambda spec: other.read(run_key(spec)))
     states = [getattr(runs.read(run_key(spec)), "state", None) for spec in specs]
@@ -201,7 +201,7 @@ def test_three_evaluations_on_two_ranks_equal_separate_runs(
 @pytest.mark.parametrize("leads", [True, False], ids=["the first one", "the second one"])
 def test_a_diverged_evaluation_does_not_affect_the_other(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     plain: LinearSpec,
     clipped: LinearSpec,
     alone: Callable[[LinearSpec], Record],
@@ -210,7 +210,7 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
     wild = replace(plain, learning_rates=(1e38, 2e38))
     order = (wild, clipped) if leads else (clipped, wild)
     keys = [put(runs, spec) for spec in order]
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     check(runs, clipped, alone)
     expected = alone(wild)
     found = runs.read(run_key(wild))
@@ -220,11 +220,11 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
 
 
 def test_the_pass_ends_if_all_evaluations_diverge(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, images: list[int]
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, images: list[int]
 ) -> None:
     wild = [replace(plain, learning_rates=(1e38,), logit_penalty=penalty) for penalty in (0.0, 0.1)]
     keys = [put(runs, spec) for spec in wild]
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["diverged", "diverged"]
     assert sum(images) < UPDATES * BATCH
 
@@ -235,7 +235,7 @@ class Killed(BaseException):
 
 @pytest.fixture
 def interrupted(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> list[str]:
     """Return the keys of two evaluations that were killed together in the middle of training."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
@@ -249,7 +249,7 @@ def interrupted(
     with monkeypatch.context() as patch:
         patch.setattr(LinearProbe, "update", update)
         with pytest.raises(Killed):
-            execute_run(keys[0], replace(place, checkpoint_seconds=0.0), keys[1:])
+            execute_run(keys[0], replace(run_context, checkpoint_seconds=0.0), keys[1:])
     return keys
 
 
@@ -257,7 +257,7 @@ def interrupted(
 @pytest.mark.parametrize("leader", soak_except([0, 1], 1))
 def test_evaluations_that_were_killed_together_resume_together(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     interrupted: list[str],
     alone: Callable[[LinearSpec], Record],
     images: list[int],
@@ -267,7 +267,7 @@ def test_evaluations_that_were_killed_together_resume_together(
 ) -> None:
     at, its = (layers(runs, key)["step"] for key in interrupted)
     assert 0 < at == its
-    execute_run(interrupted[leader], place, [interrupted[1 - leader]])
+    execute_run(interrupted[leader], run_context, [interrupted[1 - leader]])
     assert images.count(BATCH) == UPDATES - at
     for spec in (plain, clipped):
         check(runs, spec, alone)
@@ -276,14 +276,14 @@ def test_evaluations_that_were_killed_together_resume_together(
 @pytest.mark.soak
 def test_each_interrupted_evaluation_can_resume_alone(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     interrupted: list[str],
     alone: Callable[[LinearSpec], Record],
     plain: LinearSpec,
     clipped: LinearSpec,
 ) -> None:
     for key in reversed(interrupted):
-        execute_run(key, place)
+        execute_run(key, run_context)
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
@@ -291,7 +291,7 @@ def test_each_interrupted_evaluation_can_resume_alone(
 @pytest.mark.slow
 def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     plain: LinearSpec,
     clipped: LinearSpec,
     alone: Callable[[LinearSpec], Record],
@@ -309,10 +309,10 @@ def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
     with monkeypatch.context() as patch:
         patch.setattr(LinearProbe, "score", score)
         with pytest.raises(Killed):
-            execute_run(keys[0], place, keys[1:])
+            execute_run(keys[0], run_context, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "running"]
     images.clear()
-    execute_run(keys[1], place, keys[:1])
+    execute_run(keys[1], run_context, keys[:1])
     assert BATCH not in images
     for spec in (plain, clipped):
         check(runs, spec, alone)
@@ -320,54 +320,54 @@ def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
 
 @pytest.mark.slow
 def test_an_error_in_scoring_fails_one_evaluation_only(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
     Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m.top1", candidates=("x",), scores=(1.0,)))
     with raises_naming(SealError, "selection.json"):
-        execute_run(keys[0], place, keys[1:])
+        execute_run(keys[0], run_context, keys[1:])
     records = [runs.read(key) for key in keys]
     assert [getattr(record, "state", None) for record in records] == ["done", "failed"]
     assert mentions(getattr(records[1], "error", None), "SealError", "selection.json")
-    assert execute_run(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
+    assert execute_run(keys[0], run_context, keys[1:]) == records[0], "a retry must find the other evaluation done"
 
 
 @pytest.mark.slow
 def test_an_error_in_the_shared_pass_is_recorded_for_all(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
     with monkeypatch.context() as patch:
         patch.setattr(evaluate, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
         with pytest.raises(FileNotFoundError):
-            execute_run(keys[0], place, keys[1:])
+            execute_run(keys[0], run_context, keys[1:])
     for key in keys:
         record = runs.read(key)
         assert record is not None
         assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
         assert "load_encoder" in runs.log_file(key).read_text()
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
 
 
-def in_other_hands(runs: RunsFolder, key: str, place: RunContext) -> None:
+def in_other_hands(runs: RunsFolder, key: str, run_context: RunContext) -> None:
     facts = {"kind": "linear", "spec": {}, "commit": "other", "environment": {}, "started_unix_s": 0.0}
     begin_attempt(runs, key, lambda _: Record(key=key, state="running", **facts))
 
 
-def done(runs: RunsFolder, key: str, place: RunContext) -> None:
-    execute_run(key, place)
+def done(runs: RunsFolder, key: str, run_context: RunContext) -> None:
+    execute_run(key, run_context)
 
 
-def further(runs: RunsFolder, key: str, place: RunContext) -> None:
+def further(runs: RunsFolder, key: str, run_context: RunContext) -> None:
     """Execute a run, then set its record back to `running`, as if it was killed before it wrote its final record."""
-    execute_run(key, place)
+    execute_run(key, run_context)
     record = runs.read(key)
     assert record is not None
     runs.write(replace(record, state="running"))
 
 
-def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
+def damaged(runs: RunsFolder, key: str, run_context: RunContext) -> None:
     (runs.attempt_folder(key) / "record.json").write_text("{")
 
 
@@ -375,34 +375,40 @@ def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
 @pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
 def test_a_busy_finished_advanced_or_damaged_run_does_not_join_a_group(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     plain: LinearSpec,
     clipped: LinearSpec,
     state: Callable[[RunsFolder, str, RunContext], None],
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    state(runs, keys[1], place)
+    state(runs, keys[1], run_context)
     files = {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()}
-    record = execute_run(keys[0], place, keys[1:])
+    record = execute_run(keys[0], run_context, keys[1:])
     assert record.state == "done"
     assert "companions_worker_s" not in record.cost
     assert {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()} == files
 
 
-def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: RunContext, plain: LinearSpec) -> None:
+def test_an_evaluation_with_other_views_is_left_alone(
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec
+) -> None:
     keys = [put(runs, spec) for spec in (plain, replace(plain, data=replace(plain.data, flip_prob=0.25)))]
-    assert execute_run(keys[0], place, keys[1:]).state == "done"
+    assert execute_run(keys[0], run_context, keys[1:]).state == "done"
     assert runs.read(keys[1]) is None
 
 
 @pytest.mark.soak
 def test_a_retired_run_of_a_group_starts_from_scratch(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
+    runs: RunsFolder,
+    run_context: RunContext,
+    plain: LinearSpec,
+    clipped: LinearSpec,
+    alone: Callable[[LinearSpec], Record],
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    before = execute_run(keys[1], place)
+    before = execute_run(keys[1], run_context)
     runs.write(replace(before, state="retired", error="a mistake"))
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     assert runs.attempt_folder(keys[1]).name == "attempt-2"
     for spec in (plain, clipped):
         check(runs, spec, alone)
@@ -410,13 +416,13 @@ def test_a_retired_run_of_a_group_starts_from_scratch(
 
 @pytest.mark.slow
 def test_the_time_of_a_shared_pass_is_divided(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks = itertools.count()  # a clock that advances by one second at each reading
     clock = SimpleNamespace(monotonic=lambda: float(next(looks)), time=time.time)
     monkeypatch.setattr(run_observer, "time", clock)
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     first = runs.read(keys[0])
     second = runs.read(keys[1])
     assert first is not None
@@ -466,9 +472,9 @@ def test_table_7_forms_pairs() -> None:
     ids=lambda change: next(iter(change)),
 )
 def test_loss_rates_and_optimizer_may_differ_within_a_group(
-    tiny: tuple[Any, LinearSpec], change: dict[str, Any]
+    tiny_specs: tuple[Any, LinearSpec], change: dict[str, Any]
 ) -> None:
-    spec = tiny[1]
+    spec = tiny_specs[1]
     other = replace(spec, **change)
     assert other != spec
     assert spec.shared_features == other.shared_features is not None
@@ -488,8 +494,10 @@ def test_loss_rates_and_optimizer_may_differ_within_a_group(
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_other_encoders_images_or_views_share_no_features(tiny: tuple[Any, LinearSpec], change: dict[str, Any]) -> None:
-    spec = tiny[1]
+def test_other_encoders_images_or_views_share_no_features(
+    tiny_specs: tuple[Any, LinearSpec], change: dict[str, Any]
+) -> None:
+    spec = tiny_specs[1]
     own = spec.__dataclass_fields__.keys() & change.keys()
     other = replace(spec, **change) if own else replace(spec, data=replace(spec.data, **change))
     assert spec.shared_features != other.shared_features
@@ -518,13 +526,13 @@ TRAIN_IMAGES, SCORED_IMAGES = 1097, 700  # of the digits
 
 
 def test_probes_without_augmentations_encode_each_training_image_once(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, images: list[int]
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, images: list[int]
 ) -> None:
     cached = replace(plain, augment=False, epochs=3)
-    assert execute_run(put(runs, cached), place).state == "done"
+    assert execute_run(put(runs, cached), run_context).state == "done"
     assert sum(images) == TRAIN_IMAGES + SCORED_IMAGES
     images.clear()
-    assert execute_run(put(runs, replace(cached, seed=1, batch_size=128)), place).state == "done"
+    assert execute_run(put(runs, replace(cached, seed=1, batch_size=128)), run_context).state == "done"
     assert sum(images) == SCORED_IMAGES
 
 
@@ -532,7 +540,7 @@ def test_probes_without_augmentations_encode_each_training_image_once(
 @pytest.mark.parametrize("stop_after", [2, 12], ids=["in its features", "in its updates"])
 def test_a_stopped_probe_on_cached_features_equals_an_undisturbed_one(
     runs: RunsFolder,
-    place: RunContext,
+    run_context: RunContext,
     plain: LinearSpec,
     alone: Callable[[LinearSpec], Record],
     images: list[int],
@@ -543,24 +551,24 @@ def test_a_stopped_probe_on_cached_features_equals_an_undisturbed_one(
     key = put(runs, cached)
     checks = itertools.count(1)
     with pytest.raises(Stopped) as stop:
-        execute_run(key, place, [], lambda: next(checks) >= stop_after)
+        execute_run(key, run_context, [], lambda: next(checks) >= stop_after)
     assert (stop.value.step > 0) == (sum(images) == TRAIN_IMAGES) == (stop_after == 12)
-    execute_run(key, place)
+    execute_run(key, run_context)
     assert sum(images) == TRAIN_IMAGES + SCORED_IMAGES
     check(runs, cached, alone)
 
 
-def execute_on_rank(_rank: int, place: RunContext, key: str) -> None:
-    execute_run(key, place)
+def execute_on_rank(_rank: int, run_context: RunContext, key: str) -> None:
+    execute_run(key, run_context)
 
 
 @pytest.mark.soak
 def test_a_probe_on_cached_features_learns_the_same_on_two_ranks(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, alone: Callable[[LinearSpec], Record]
+    runs: RunsFolder, run_context: RunContext, plain: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
     cached = replace(plain, augment=False, learning_rates=(1.0,), data=replace(plain.data, train="train+valid"))
     key = put(runs, cached)
-    run_on_two_ranks(execute_on_rank, place, key)
+    run_on_two_ranks(execute_on_rank, run_context, key)
     assert runs.read(key).results == alone(cached).results
     other = RunsFolder(runs.path.with_name("alone"))
     losses, expected = ([metrics["linear.loss"] for _, metrics in spooled(each, key)] for each in (runs, other))

@@ -44,14 +44,14 @@ def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: in
     return logistic_spec(dataset, dataset_facts(dataset), subject, RegularisationRange(count=count, low=1e-1, high=1e3))
 
 
-def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec | KnnSpec) -> Record:
+def ended(runs: RunsFolder, run_context: RunContext, spec: LogisticSpec | KnnSpec) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     write_spec(runs, SUBJECT)
-    return execute_run(write_spec(runs, spec), place)
+    return execute_run(write_spec(runs, spec), run_context)
 
 
-def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext) -> None:
-    record = ended(runs, place, logistic())
+def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, run_context: RunContext) -> None:
+    record = ended(runs, run_context, logistic())
     assert (record.state, record.kind, record.notes) == ("done", "logistic", ())
     assert 50 < record.results["transfer.top1"] < record.results["transfer.top5"] <= 100
     folder = runs.attempt_folder(record.key)
@@ -67,9 +67,9 @@ def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext
 
 
 @pytest.mark.slow
-def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: RunContext, data: Path) -> None:
+def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, run_context: RunContext, data: Path) -> None:
     prepare_dataset("voc2007-synthetic", data, lambda _: None)
-    record = ended(runs, place, logistic("voc2007-synthetic"))
+    record = ended(runs, run_context, logistic("voc2007-synthetic"))
     assert record.state == "done"
     assert record.selection["metric"] == "transfer.valid.map11"
     assert set(record.results) == {"transfer.map11"}
@@ -77,9 +77,9 @@ def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: R
 
 
 @pytest.mark.slow
-def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunContext) -> None:
+def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, run_context: RunContext) -> None:
     """Check that its repetition cannot use features that may be the reason why it was retired."""
-    key = ended(runs, place, logistic()).key
+    key = ended(runs, run_context, logistic()).key
     folder = runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER
     (other := folder / "pets-train-0.safetensors").touch()
     retire_runs(runs, [key], "wrong features")
@@ -87,7 +87,7 @@ def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunCon
 
 
 @pytest.mark.parametrize("knn_first", soak_except([False, True], False))
-def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, place: RunContext) -> None:
+def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, run_context: RunContext) -> None:
     fits = logistic()
     shared: dict[str, Any] = {"evaluation_version": 1, "subject": fits.subject, "data": fits.data, "crop": "largest"}
     votes = KnnSpec(
@@ -96,7 +96,7 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
     written = []
     in_order = (votes, fits) if knn_first else (fits, votes)
     for spec in in_order:
-        assert ended(runs, place, spec).state == "done"
+        assert ended(runs, run_context, spec).state == "done"
         files = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()
         written.append({file: file.stat().st_mtime_ns for file in files})
     assert len(written[0]) == 3
@@ -105,46 +105,46 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
 
 @pytest.mark.slow
 def test_features_of_other_code_are_computed_again(
-    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spec = logistic(count=2)
-    runs.write(replace(ended(runs, place, spec), state="retired"))
+    runs.write(replace(ended(runs, run_context, spec), state="retired"))
     files = list((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir())
     before = [file.read_bytes() for file in files]
     monkeypatch.setattr("harness.execution.evaluate.digest_feature_code", lambda: "mended")
-    assert ended(runs, place, spec).notes == ()
+    assert ended(runs, run_context, spec).notes == ()
     assert [b"mended" in content for content in (*before, *map(Path.read_bytes, files))] == [False] * 3 + [True] * 3
 
 
 @pytest.mark.slow
-def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:
-    first = ended(runs, place, logistic())
+def test_damaged_features_are_computed_again(runs: RunsFolder, run_context: RunContext) -> None:
+    first = ended(runs, run_context, logistic())
     (train,) = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).glob("digits-train-*")
     os.truncate(train, 1000)
     runs.write(replace(first, state="retired"))
-    again = ended(runs, place, logistic())
+    again = ended(runs, run_context, logistic())
     assert again.results == first.results
     (note,) = again.notes
     assert mentions(note, train)
 
 
 def test_an_encoder_with_nan_weights_has_diverged(
-    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
+    runs: RunsFolder, run_context: RunContext, tiny_specs: tuple[PretrainSpec, LinearSpec]
 ) -> None:
-    subject = write_spec(runs, tiny[0])
-    state = {name: value.contiguous() for name, value in ResNet(*tiny[0].architecture).state_dict().items()}
+    subject = write_spec(runs, tiny_specs[0])
+    state = {name: value.contiguous() for name, value in ResNet(*tiny_specs[0].architecture).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
     save_tensors(runs.attempt_folder(subject) / "encoder.safetensors", state)
-    record = execute_run(write_spec(runs, logistic(subject=subject)), place)
+    record = execute_run(write_spec(runs, logistic(subject=subject)), run_context)
     assert record.state == "diverged"
     assert mentions(record.error, 1097, runs.attempt_folder(subject) / FEATURES_FOLDER)  # all training images
     assert record.results == {}
 
 
 @pytest.mark.soak
-def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
+def test_a_killed_evaluation_resumes(runs: RunsFolder, run_context: RunContext, data: Path, tmp_path: Path) -> None:
     spec = logistic(count=60)
-    undisturbed = ended(runs, place, spec)
+    undisturbed = ended(runs, run_context, spec)
     begun = RunsFolder(tmp_path / "home" / "runs")
     write_spec(begun, SUBJECT)
     key = write_spec(begun, spec)
@@ -158,7 +158,7 @@ def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: 
     assert not (begun.attempt_folder(undisturbed.key) / "selection.json").exists()
     assert getattr(begun.read(undisturbed.key), "state", None) == "running"
     assert not find_busy_attempts([begun.attempt_folder(key)])
-    record = execute_run(key, replace(place, runs=str(begun.path)))
+    record = execute_run(key, replace(run_context, runs=str(begun.path)))
     assert record.results == undisturbed.results
     assert record.selection["scores"] == undisturbed.selection["scores"]
     log = MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl")

@@ -56,7 +56,7 @@ def short_evaluation(kind: str) -> Any:
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", PHASES)
 def test_every_phase_counts_its_images(
-    kind: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
+    kind: str, runs: RunsFolder, run_context: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spec = short_evaluation(kind)
     written = list[RunProgress]()
@@ -71,7 +71,7 @@ def test_every_phase_counts_its_images(
     monkeypatch.setattr(run_observer, "write_atomically", write_and_read)
     prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
-    assert execute_run(write_spec(runs, spec), place).state == "done"
+    assert execute_run(write_spec(runs, spec), run_context).state == "done"
     phases = [progress.phase for progress in written if progress.phase is not None]
     dataset = open_dataset(spec.data.dataset, data)
     splits = dict(zip(dict.fromkeys(phase.name for phase in phases), PHASES[kind], strict=True))

@@ -25,11 +25,11 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
-def encoder(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record]) -> Path:
+def encoder(runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record]) -> Path:
     """Pretend that the pretraining is done, and return the file of its encoder."""
-    write(tiny[0], "done")
-    path = runs.attempt_folder(write_spec(runs, tiny[0])) / "encoder.safetensors"
-    save_encoder(path, ResNet(*tiny[0].architecture))
+    write_record(tiny_specs[0], "done")
+    path = runs.attempt_folder(write_spec(runs, tiny_specs[0])) / "encoder.safetensors"
+    save_encoder(path, ResNet(*tiny_specs[0].architecture))
     return path
 
 
@@ -43,26 +43,28 @@ def flip(path: Path, place: int) -> None:
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
-def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny, encoder: Path) -> None:
+def test_a_changed_encoder_fails_its_evaluation(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, encoder: Path
+) -> None:
     flip(encoder, encoder.stat().st_size // 2)
-    key = write_spec(runs, tiny[1])
+    key = write_spec(runs, tiny_specs[1])
     with raises_naming(DataError, encoder):
-        execute_run(key, place)
+        execute_run(key, run_context)
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
-    assert f"harness clean --retire {tiny[1].subject}" in str(record.error)
+    assert f"harness clean --retire {tiny_specs[1].subject}" in str(record.error)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("encoder")
 def test_each_run_of_a_process_checks_the_images(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, tmp_path: Path
 ) -> None:
     """Check that damage is noticed although an earlier run of the same process has found the image intact."""
-    file = shutil.copytree(Path(place.data) / "digits", tmp_path / "digits") / "train.beton"
-    place = replace(place, data=str(tmp_path))
-    assert execute_run(write_spec(runs, tiny[1]), place).state == "done"
+    file = shutil.copytree(Path(run_context.data) / "digits", tmp_path / "digits") / "train.beton"
+    run_context = replace(run_context, data=str(tmp_path))
+    assert execute_run(write_spec(runs, tiny_specs[1]), run_context).state == "done"
     flip(file, int(Beton(file).starts[0]))
     with raises_naming(DamagedDatasetError, file):
-        execute_run(write_spec(runs, replace(tiny[1], epochs=2)), place)
+        execute_run(write_spec(runs, replace(tiny_specs[1], epochs=2)), run_context)

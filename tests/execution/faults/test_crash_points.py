@@ -87,12 +87,12 @@ class Crash:
         os._exit(CRASHED)
 
 
-def outcome(specs: Tiny, place: RunContext) -> list[object]:
+def outcome(specs: Tiny, run_context: RunContext) -> list[object]:
     """Execute both runs, and return their results, notes, curves and weights."""
-    runs = RunsFolder(Path(place.runs))
+    runs = RunsFolder(Path(run_context.runs))
     found = list[object]()
     for spec in specs:
-        record = execute_run(write_spec(runs, spec), place)
+        record = execute_run(write_spec(runs, spec), run_context)
         assert record.state == "done"
         curve = read_curve(runs.attempt_folder(record.key))
         choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
@@ -102,12 +102,12 @@ def outcome(specs: Tiny, place: RunContext) -> list[object]:
     return [*found, (folder / "encoder.safetensors").read_bytes(), last_state]
 
 
-def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
+def crashes(specs: Tiny, run_context: RunContext, crash: Crash) -> bool:
     """Execute both runs in a copy of this process; return False if they finish before the crash point."""
     if not (child := os.fork()):
         try:
             crash.install()
-            outcome(specs, place)
+            outcome(specs, run_context)
             os._exit(0)
         finally:
             traceback.print_exc()
@@ -117,9 +117,9 @@ def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
     return code == CRASHED
 
 
-def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int) -> Counter[str]:
+def try_points(specs: Tiny, run_context: RunContext, how: str, first: int, stride: int) -> Counter[str]:
     """Crash and resume at every `stride`-th point; count the points, and the torn leases that were left."""
-    folder = Path(place.runs)
+    folder = Path(run_context.runs)
     counts = Counter[str]()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=IMAGES))
@@ -127,15 +127,15 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
         if how == "torn":  # a torn lease names no process, so it has to expire
             patch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
-        undisturbed = outcome(specs, place)
+        undisturbed = outcome(specs, run_context)
         for point in itertools.count(first, stride):
             shutil.rmtree(folder)
-            if not crashes(specs, place, Crash(folder, point, how)):
+            if not crashes(specs, run_context, Crash(folder, point, how)):
                 break
             counts["points"] += 1
             leases = folder.glob("*/attempt-*/lease.json")
             counts["torn leases"] += sum(not lease.read_lease(path.parent) for path in leases)
-            assert outcome(specs, place) == undisturbed, f"operation {point}"
+            assert outcome(specs, run_context) == undisturbed, f"operation {point}"
     return counts
 
 
@@ -154,11 +154,13 @@ def process() -> Iterator[Pool]:
     ],
 )
 @pytest.mark.parametrize("how", soak_except(MOMENTS, "torn"))
-def test_no_crash_changes_a_result(how: str, stride: int, tiny: Tiny, place: RunContext, process: Pool) -> None:
+def test_no_crash_changes_a_result(
+    how: str, stride: int, tiny_specs: Tiny, run_context: RunContext, process: Pool
+) -> None:
     subject = pretrain_spec(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
-    specs = subject, replace(tiny[1], subject=run_key(subject), batch_size=BATCH)
+    specs = subject, replace(tiny_specs[1], subject=run_key(subject), batch_size=BATCH)
     first = MOMENTS.index(how) * stride // len(MOMENTS)  # the three samples have no point in common
-    counts = process.apply(try_points, (specs, replace(place, checkpoint_seconds=0.0), how, first, stride))
+    counts = process.apply(try_points, (specs, replace(run_context, checkpoint_seconds=0.0), how, first, stride))
     print(f"{how}: {dict(counts)}")
     assert counts["points"] > 100 / stride
     assert bool(counts["torn leases"]) == (how == "torn")

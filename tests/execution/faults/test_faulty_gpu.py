@@ -47,12 +47,12 @@ def faulty_gpu(healthy_passes: int = 0, fails_test: bool = True) -> Iterator[Non
 
 
 @pytest.fixture
-def short(tiny: Tiny) -> PretrainSpec:
-    return replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=1, batch_size=256, bn_batch_size=256))
+def short(tiny_specs: Tiny) -> PretrainSpec:
+    return replace(tiny_specs[0], schedule=replace(tiny_specs[0].schedule, epochs=1, batch_size=256, bn_batch_size=256))
 
 
 def test_a_checkpoint_from_a_faulty_gpu_is_not_resumed(
-    short: PretrainSpec, runs: RunsFolder, place: RunContext
+    short: PretrainSpec, runs: RunsFolder, run_context: RunContext
 ) -> None:
     """The GPU spoils the weights in the second step, which is saved, and the loss shows it in the third."""
     update = Pretraining.update
@@ -69,37 +69,39 @@ def test_a_checkpoint_from_a_faulty_gpu_is_not_resumed(
         patch.object(divergence, "_find_fault", return_value="wrong numbers"),
         pytest.raises(FaultyGpuError),
     ):
-        execute_run(key, place)
+        execute_run(key, run_context)
     assert not list(runs.run_folder(key).glob("*/checkpoints/*")), "the searcher would count them as progress"
 
     other = RunsFolder(runs.path.with_name("undisturbed"))
-    undisturbed = execute_run(write_spec(other, short), replace(place, runs=str(other.path)))
-    repeated = execute_run(key, place)
+    undisturbed = execute_run(write_spec(other, short), replace(run_context, runs=str(other.path)))
+    repeated = execute_run(key, run_context)
     assert (repeated.state, repeated.output) == ("done", undisturbed.output)
     assert read_curve(runs.attempt_folder(key)) == read_curve(other.attempt_folder(key))
 
 
-def test_a_divergence_on_a_healthy_gpu_is_final(short: PretrainSpec, runs: RunsFolder, place: RunContext) -> None:
+def test_a_divergence_on_a_healthy_gpu_is_final(short: PretrainSpec, runs: RunsFolder, run_context: RunContext) -> None:
     key = write_spec(runs, short)
     with faulty_gpu(fails_test=False):
-        record = execute_run(key, place)
+        record = execute_run(key, run_context)
     assert (record.state, record.environment["nodes"]) == ("diverged", [socket.gethostname()])
-    assert execute_run(key, place) == record
+    assert execute_run(key, run_context) == record
 
 
 @pytest.mark.slow
-def test_probes_that_train_together_all_start_again(tiny: Tiny, runs: RunsFolder, place: RunContext) -> None:
-    plain = replace(tiny[1], subject=write_spec(runs, UNTRAINED))
+def test_probes_that_train_together_all_start_again(
+    tiny_specs: Tiny, runs: RunsFolder, run_context: RunContext
+) -> None:
+    plain = replace(tiny_specs[1], subject=write_spec(runs, UNTRAINED))
     first, second = (write_spec(runs, spec) for spec in (plain, replace(plain, logit_clip=2.0)))
     with faulty_gpu(healthy_passes=2), pytest.raises(FaultyGpuError):
-        execute_run(first, replace(place, checkpoint_seconds=0.0), [second])
+        execute_run(first, replace(run_context, checkpoint_seconds=0.0), [second])
     assert [runs.read(key).state for key in (first, second)] == ["retired", "retired"]
-    execute_run(first, place, [second])
+    execute_run(first, run_context, [second])
     assert [runs.read(key).state for key in (first, second)] == ["done", "done"]
 
 
 @pytest.mark.slow
-def test_no_run_uses_cached_features_that_are_not_finite(runs: RunsFolder, place: RunContext) -> None:
+def test_no_run_uses_cached_features_that_are_not_finite(runs: RunsFolder, run_context: RunContext) -> None:
     """Another run may read the cache before the run on the faulty GPU has reached its self-test."""
     encoder = write_spec(runs, UNTRAINED)
     strengths = (RegularisationRange(count=count, low=1e-1, high=1e3) for count in (2, 3))
@@ -107,20 +109,20 @@ def test_no_run_uses_cached_features_that_are_not_finite(runs: RunsFolder, place
         write_spec(runs, logistic_spec("digits", dataset_facts("digits"), encoder, one)) for one in strengths
     )
     with faulty_gpu(fails_test=False):
-        assert execute_run(first, place).state == "diverged"
-    assert execute_run(second, place).state == "done"
+        assert execute_run(first, run_context).state == "diverged"
+    assert execute_run(second, run_context).state == "done"
 
 
-def train_with_faulty_second_rank(rank: int, key: str, place: RunContext) -> list[int]:
+def train_with_faulty_second_rank(rank: int, key: str, run_context: RunContext) -> list[int]:
     with faulty_gpu(healthy_passes=0 if rank else 1000, fails_test=rank == 1), pytest.raises(FaultyGpuError) as raised:
-        execute_run(key, place)
+        execute_run(key, run_context)
     return raised.value.ranks
 
 
 @pytest.mark.slow
 def test_every_rank_names_the_rank_whose_gpu_is_faulty(
-    short: PretrainSpec, runs: RunsFolder, place: RunContext
+    short: PretrainSpec, runs: RunsFolder, run_context: RunContext
 ) -> None:
     key = write_spec(runs, short)
-    assert run_on_two_ranks(train_with_faulty_second_rank, key, place) == [[1], [1]]
+    assert run_on_two_ranks(train_with_faulty_second_rank, key, run_context) == [[1], [1]]
     assert runs.read(key).state == "retired"

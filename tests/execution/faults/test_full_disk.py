@@ -44,20 +44,25 @@ def fill(folder: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory) -> Record:
+def undisturbed(data: Path, tiny_specs: Tiny, tmp_path_factory: pytest.TempPathFactory) -> Record:
     """Return the record of a run that always had enough space."""
     runs = RunsFolder(tmp_path_factory.mktemp("undisturbed"))
-    return execute_run(write_spec(runs, tiny[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    return execute_run(write_spec(runs, tiny_specs[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("where", soak_except(["checkpoint", "spool", "record"], "checkpoint"))
 def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
-    where: str, small: Path, place: RunContext, tiny: Tiny, undisturbed: Record, monkeypatch: pytest.MonkeyPatch
+    where: str,
+    small: Path,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    undisturbed: Record,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     there = RunsFolder(small / "runs")
-    key = write_spec(there, tiny[0])
-    place = replace(place, runs=str(there.path), checkpoint_seconds=0.0)
+    key = write_spec(there, tiny_specs[0])
+    run_context = replace(run_context, runs=str(there.path), checkpoint_seconds=0.0)
 
     def full_before(owner: object, name: str, due: Callable[..., bool]) -> None:
         real = getattr(owner, name)
@@ -76,11 +81,11 @@ def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
     else:
         full_before(pretrain, "replace", lambda *_: True)  # the disk is full when the final record is written
     with raises_naming(DiskFullError, there.path):
-        execute_run(key, place)
+        execute_run(key, run_context)
     monkeypatch.undo()
     assert not list((small / "runs").rglob("*lease*"))
     (small / "filler").unlink()
-    again = execute_run(key, place)
+    again = execute_run(key, run_context)
     assert again.state == "done"
     assert again.results == undisturbed.results
     assert not [path for path in (small / "runs").rglob(".*") if path.is_file()], "partial files must be deleted"

@@ -22,23 +22,27 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_a_run_of_another_process_is_left_alone(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, hold_run: Callable[[str], Attempt]
 ) -> None:
-    key = write_spec(runs, tiny[0])
-    other = hold(key)
+    key = write_spec(runs, tiny_specs[0])
+    other = hold_run(key)
     with pytest.raises(RunBusyError):
-        execute_run(key, place)
+        execute_run(key, run_context)
     assert runs.attempt_folder(key) == other.folder
     other.release()
-    assert execute_run(key, place).state == "done"
+    assert execute_run(key, run_context).state == "done"
     assert not list(runs.run_folder(key).rglob("*lease*")), "the lease must be released"
 
 
 @pytest.mark.slow
 def test_a_process_stops_when_another_has_taken_over_its_run(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
+    runs: RunsFolder,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    monkeypatch: pytest.MonkeyPatch,
+    hold_run: Callable[[str], Attempt],
 ) -> None:
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     report = RunObserver.report
     taken = list[Attempt]()
 
@@ -46,12 +50,12 @@ def test_a_process_stops_when_another_has_taken_over_its_run(
         if step == 5:
             with monkeypatch.context() as elsewhere:
                 elsewhere.setattr(attempts, "is_abandoned", lambda _: True)
-                taken.append(hold(key))
+                taken.append(hold_run(key))
         report(watched, step, metrics)
 
     monkeypatch.setattr(RunObserver, "report", lose)
     with pytest.raises(TakenOverError):
-        execute_run(key, place)
+        execute_run(key, run_context)
     record = runs.read(key)
     assert record is not None
     assert record.state == "running", "only the new owner may write the final record"
@@ -60,13 +64,13 @@ def test_a_process_stops_when_another_has_taken_over_its_run(
 
 
 def test_the_status_depends_on_the_lease(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], hold: Callable[[str], Attempt]
+    runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], hold_run: Callable[[str], Attempt]
 ) -> None:
-    record = write(tiny[0], "running")
-    assert read_status(runs, record.key, tiny[0]) == "interrupted"
-    owner = hold(record.key)
-    assert read_status(runs, record.key, tiny[0]) == "running"
+    record = write_record(tiny_specs[0], "running")
+    assert read_status(runs, record.key, tiny_specs[0]) == "interrupted"
+    owner = hold_run(record.key)
+    assert read_status(runs, record.key, tiny_specs[0]) == "running"
     owner.release()
-    assert read_status(runs, record.key, tiny[0]) == "interrupted"
+    assert read_status(runs, record.key, tiny_specs[0]) == "interrupted"
     (runs.attempt_folder(record.key) / "record.json").write_text('{"state": "splendid"}')
-    assert read_status(runs, record.key, tiny[0]) == "unreadable"
+    assert read_status(runs, record.key, tiny_specs[0]) == "unreadable"

@@ -34,12 +34,12 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
-def key(runs: RunsFolder, place: RunContext, tiny: Tiny, few_images: None) -> str:
+def key(runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, few_images: None) -> str:
     """Return the key of a pretraining that was stopped after a few updates."""
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     asked = count()
     with pytest.raises(Stopped):
-        execute_run(key, replace(place, checkpoint_seconds=0.0), stop_requested=lambda: next(asked) > 2)
+        execute_run(key, replace(run_context, checkpoint_seconds=0.0), stop_requested=lambda: next(asked) > 2)
     return key
 
 
@@ -50,11 +50,13 @@ def read_checkpoints(runs: RunsFolder, key: str) -> dict[str, bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("files", ["*.pt", "*/runs/*", "*/digits/*.[jn]*"])
-def test_passing_errors_cost_no_update(files: str, key: str, runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+def test_passing_errors_cost_no_update(
+    files: str, key: str, runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+) -> None:
     """Check that a pretraining resumes, and is evaluated, although the first two reads of each file fail."""
     before = runs.metric_log(key).read()
     with failing(files, times=2):
-        records = [execute_run(one, place) for one in (key, write_spec(runs, tiny[1]))]
+        records = [execute_run(one, run_context) for one in (key, write_spec(runs, tiny_specs[1]))]
     assert [(record.state, record.notes) for record in records] == [("done", ())] * 2
     assert before[-1].step > 0
     assert runs.metric_log(key).read()[: len(before)] == before, "repeated updates would have other times"
@@ -73,11 +75,11 @@ def test_passing_errors_cost_no_update(files: str, key: str, runs: RunsFolder, p
     ],
 )
 def test_a_lasting_error_fails_the_run_and_deletes_nothing(
-    files: str, calls: tuple[str, ...], code: int, key: str, runs: RunsFolder, place: RunContext
+    files: str, calls: tuple[str, ...], code: int, key: str, runs: RunsFolder, run_context: RunContext
 ) -> None:
     before = read_checkpoints(runs, key)
     with failing(files, calls=calls, code=code), pytest.raises(OSError, match=f"Errno {code}"):
-        execute_run(key, place)
+        execute_run(key, run_context)
     assert read_checkpoints(runs, key) == before
     assert not list(runs.path.rglob("lease.json"))
 
@@ -91,9 +93,9 @@ def test_a_lack_of_memory_is_no_damage(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
-def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, place: RunContext) -> None:
+def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, run_context: RunContext) -> None:
     """Check that started.json does not take the place of record.json, after which the run would be trained again."""
-    done = execute_run(key, place)
+    done = execute_run(key, run_context)
     said = list[str]()
     with failing("*/record.json", times=2, calls=STAT):
         assert runs.read(key) == done

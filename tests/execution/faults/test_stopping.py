@@ -48,19 +48,19 @@ def checkpoints(folder: Path) -> list[str]:
 
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_a_resumed_pretraining_and_its_resumed_evaluation_are_bit_identical_to_uninterrupted_ones(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Stop each run after 3 of its 8 steps, inside the first of two epochs; compare results, curves and all state."""
     monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=16))
     pretraining = pretrain_spec(BYOL, update=8, statistics=8, epochs=2)
     whole = RunsFolder(tmp_path / "uninterrupted")
-    for spec in (pretraining, replace(tiny[1], subject=run_key(pretraining), batch_size=4, epochs=2)):
-        expected = execute_run(write_spec(whole, spec), replace(place, runs=str(whole.path)))
+    for spec in (pretraining, replace(tiny_specs[1], subject=run_key(pretraining), batch_size=4, epochs=2)):
+        expected = execute_run(write_spec(whole, spec), replace(run_context, runs=str(whole.path)))
         key = write_spec(runs, spec)
         with pytest.raises(Stopped) as end:
-            execute_run(key, place, stop_requested=Mock(side_effect=[False, False, True]))
+            execute_run(key, run_context, stop_requested=Mock(side_effect=[False, False, True]))
         before = runs.metric_log(key).read()
-        resumed = execute_run(key, place)
+        resumed = execute_run(key, run_context)
 
         assert (end.value.step, resumed.cost["updates"]) == (3, 8)
         assert runs.metric_log(key).read()[: len(before)] == before, "repeated steps would have other times"
@@ -72,7 +72,7 @@ def test_a_resumed_pretraining_and_its_resumed_evaluation_are_bit_identical_to_u
 
 @pytest.mark.slow
 def test_sigterm_saves_a_run_which_then_ends_as_if_undisturbed(
-    place: RunContext, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checkout = Checkout(tmp_path / "checkout", epochs=UPDATES // 10, cells={"byol": {}}, pause_s=0.2)
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
@@ -93,8 +93,8 @@ def test_sigterm_saves_a_run_which_then_ends_as_if_undisturbed(
     assert not list(runs.run_folder(key).rglob("*lease*"))
 
     undisturbed = RunsFolder(tmp_path / "whole" / "runs")
-    record = execute_run(key, replace(place, runs=str(runs.path)))
-    whole = execute_run(write_spec(undisturbed, spec), replace(place, runs=str(undisturbed.path)))
+    record = execute_run(key, replace(run_context, runs=str(runs.path)))
+    whole = execute_run(write_spec(undisturbed, spec), replace(run_context, runs=str(undisturbed.path)))
     assert (record.state, record.results, record.flags) == ("done", whole.results, whole.flags)
     assert read_curve(runs.attempt_folder(key)) == read_curve(undisturbed.attempt_folder(key))
     encoders = [(home.attempt_folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
@@ -104,42 +104,42 @@ def test_sigterm_saves_a_run_which_then_ends_as_if_undisturbed(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
-def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
-    key = write_spec(runs, tiny[0])
+def test_a_stop_file_ends_a_run(runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, tmp_path: Path) -> None:
+    key = write_spec(runs, tiny_specs[0])
     stop = tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
-        execute_run(key, replace(place, checkpoint_seconds=3600.0), stop_requested=stop.exists)
+        execute_run(key, replace(run_context, checkpoint_seconds=3600.0), stop_requested=stop.exists)
     assert end.value.step == 1
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
-    assert read_status(runs, key, tiny[0]) == "interrupted"
+    assert read_status(runs, key, tiny_specs[0]) == "interrupted"
     assert "Traceback" not in runs.log_file(key).read_text()
     stop.unlink()
-    record = execute_run(key, place, stop_requested=stop.exists)
+    record = execute_run(key, run_context, stop_requested=stop.exists)
     other = RunsFolder(tmp_path / "undisturbed")
-    whole = execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
+    whole = execute_run(write_spec(other, tiny_specs[0]), replace(run_context, runs=str(other.path)))
     assert (record.state, record.results) == ("done", whole.results)
     assert read_curve(runs.attempt_folder(key)) == read_curve(other.attempt_folder(key))
 
 
-def rank_main(_rank: int, place: RunContext, key: str) -> str:
+def rank_main(_rank: int, run_context: RunContext, key: str) -> str:
     """Execute the run on one of two ranks and return the name of the exception that ended it."""
     try:
-        execute_run(key, place, stop_requested=lambda: True)
+        execute_run(key, run_context, stop_requested=lambda: True)
     except Exception as error:  # the test checks the type of the exception
         return type(error).__name__
     return "its end"
 
 
 @pytest.mark.slow
-def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+def test_rank_0_stops_all_ranks(runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny) -> None:
     """Check that after a stop request rank 0 saves and stops, and the other rank fails at its next collective."""
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     write_spec(runs, encoder)
-    spec = replace(tiny[1], subject=run_key(encoder))
+    spec = replace(tiny_specs[1], subject=run_key(encoder))
     key = write_spec(runs, spec)
-    place = replace(place, checkpoint_seconds=3600.0)
-    told = run_on_two_ranks(rank_main, place, key)
+    run_context = replace(run_context, checkpoint_seconds=3600.0)
+    told = run_on_two_ranks(rank_main, run_context, key)
     assert told[0] == "Stopped"
     assert told[1] != "Stopped"
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
@@ -147,7 +147,7 @@ def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny)
 
 
 @pytest.fixture
-def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+def stop_request(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Return a request to stop: a list whose only value becomes true at the 12th update of a linear evaluation."""
     given, made = [False], LinearProbe.update
 
@@ -162,25 +162,25 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_the_runs_of_a_group_stop_together(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, tmp_path: Path, stop_request: list[bool]
 ) -> None:
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
-    first = replace(tiny[1], subject=run_key(encoder))
+    first = replace(tiny_specs[1], subject=run_key(encoder))
     both = (first, replace(first, logit_clip=2.0, logit_penalty=0.05))
     other = RunsFolder(tmp_path / "alone")
     for each in (runs, other):
         write_spec(each, encoder)
     keys = [write_spec(runs, spec) for spec in both]
     with pytest.raises(Stopped) as end:
-        execute_run(keys[0], place, keys[1:], lambda: asked[0])
+        execute_run(keys[0], run_context, keys[1:], lambda: stop_request[0])
     assert end.value.step == 12
     for key, spec in zip(keys, both, strict=True):
         assert checkpoints(runs.attempt_folder(key))[-1] == "checkpoint-000000012.pt"
         assert read_status(runs, key, spec) == "interrupted"
-    execute_run(keys[0], place, keys[1:])
+    execute_run(keys[0], run_context, keys[1:])
     for key, spec in zip(keys, both, strict=True):
         record = runs.read(key)
-        alone = execute_run(write_spec(other, spec), replace(place, runs=str(other.path)))
+        alone = execute_run(write_spec(other, spec), replace(run_context, runs=str(other.path)))
         assert record is not None
         assert record.results == alone.results
         last = [torch.load(max((each.attempt_folder(key) / "checkpoints").iterdir())) for each in (runs, other)]
@@ -192,7 +192,7 @@ def test_the_runs_of_a_group_stop_together(
 KILLED_AFTER, METHOD_UPDATES = 3, 5
 
 
-def run_until_killed(key: str, place: RunContext) -> None:
+def run_until_killed(key: str, run_context: RunContext) -> None:
     """Execute a run, and kill this process without warning after KILLED_AFTER updates."""
     updates = itertools.count(1)
 
@@ -201,7 +201,7 @@ def run_until_killed(key: str, place: RunContext) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
         return False
 
-    execute_run(key, place, stop_requested=kill_when_due)
+    execute_run(key, run_context, stop_requested=kill_when_due)
 
 
 @pytest.mark.slow

@@ -30,17 +30,17 @@ WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distrib
 
 
 @pytest.fixture
-def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
+def photos(tiny_specs: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
     """Return a BYOL pretraining run of about ten steps on photographs."""
     prepare_dataset(PHOTOS, data, lambda _: None)
     facts = dataset_facts(PHOTOS)
-    epochs = 10 * tiny[0].schedule.batch_size // facts.images("train") + 1
+    epochs = 10 * tiny_specs[0].schedule.batch_size // facts.images("train") + 1
     # A large learning rate would amplify float32's rounding errors with every step.
     return replace(
-        tiny[0],
-        optimizer=replace(tiny[0].optimizer, base_lr=0.01 * tiny[0].optimizer.base_lr),
-        data=replace(tiny[0].data, dataset=PHOTOS, **facts.spec_fields()),
-        schedule=replace(tiny[0].schedule, epochs=epochs),
+        tiny_specs[0],
+        optimizer=replace(tiny_specs[0].optimizer, base_lr=0.01 * tiny_specs[0].optimizer.base_lr),
+        data=replace(tiny_specs[0].data, dataset=PHOTOS, **facts.spec_fields()),
+        schedule=replace(tiny_specs[0].schedule, epochs=epochs),
     )
 
 
@@ -51,7 +51,7 @@ def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
 def test_two_workers_make_the_same_updates_as_one(
     photos: PretrainSpec,
     two_cells: TableSpec,
-    planned: Callable[..., Plan],
+    plan_tables: Callable[..., Plan],
     runs: RunsFolder,
     data: Path,
     tmp_path: Path,
@@ -60,7 +60,7 @@ def test_two_workers_make_the_same_updates_as_one(
     cell_seed = replace(
         two_cells.cell_seeds[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
     )
-    plan = planned(replace(two_cells, cells=(cell_seed.cell,), cell_seeds=(cell_seed,)))
+    plan = plan_tables(replace(two_cells, cells=(cell_seed.cell,), cell_seeds=(cell_seed,)))
     said = list[str]()
     outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", devices=2), said.append)
     assert set(outcome.statuses.values()) == {"done"}, said

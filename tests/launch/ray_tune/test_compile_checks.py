@@ -39,33 +39,33 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
 
 @pytest.mark.usefixtures("nodes")
 def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
-    place: RunContext, monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = {"a": NodeError("ECC error", ["a"]), "b": ["a note"]}
     monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
     said = list[str]()
-    compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
+    compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
     assert said[-1] == "a note"
     answers["b"] = NodeError("no compiler", ["b"])
     with raises_naming(ConfigError, "host-b", "no compiler"):
-        compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(16), said.append)
+        compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
 
 
 def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
-    nodes: dict[str, dict[str, float]], place: RunContext, monkeypatch: pytest.MonkeyPatch
+    nodes: dict[str, dict[str, float]], run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes |= dict.fromkeys("abcdefgh", NODE)
     answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
     monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
     said = list[str]()
-    compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(64), said.append)
+    compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(64), said.append)
     assert said[-1] == "a note"
 
 
 @pytest.mark.slow
 @pytest.mark.ray
 def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
-    place: RunContext, runs: RunsFolder, tmp_path: Path
+    run_context: RunContext, runs: RunsFolder, tmp_path: Path
 ) -> None:
     def plant_crash() -> None:
         def launch_kernel(*_: object) -> None:
@@ -83,7 +83,7 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
         ray.init(address="local", num_cpus=1, num_gpus=1, **options),
         raises_naming(ConfigError, socket.gethostname(), "Segmentation fault", log),
     ):
-        compile_checks.run_compile_checks([key], TrialSetup(place, tmp_path, {}), ClusterGpus(1), said.append)
+        compile_checks.run_compile_checks([key], TrialSetup(run_context, tmp_path, {}), ClusterGpus(1), said.append)
     assert mentions("\n".join(said), "launch_kernel")
     assert log.read_text().count("Fatal Python error") == 1, "Ray must not repeat the check"
 
@@ -91,7 +91,7 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
 @pytest.mark.slow
 @pytest.mark.ray
 def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
-    place: RunContext, runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hung = tmp_path / "hung"
 
@@ -119,5 +119,7 @@ def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
         ray.init(address="local", num_cpus=1, num_gpus=1, **options),
         raises_naming(ConfigError, socket.gethostname(), log, "HARNESS_COMPILE=0"),
     ):
-        compile_checks.run_compile_checks([log.parent.name], TrialSetup(place, tmp_path, {}), ClusterGpus(1), print)
+        compile_checks.run_compile_checks(
+            [log.parent.name], TrialSetup(run_context, tmp_path, {}), ClusterGpus(1), print
+        )
     assert mentions(log.read_text(), "launch_kernel")

@@ -90,7 +90,7 @@ def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_the_loggers_do_not_import_torch_in_the_driver_or_prevent_its_import() -> None:
     script = """
 import sys
@@ -104,7 +104,7 @@ assert "torch" not in sys.modules
     subprocess.run([sys.executable, "-c", script], check=True)
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_folder_is_named_after_the_only_experiment_with_missing_runs() -> None:
     """A search repeats its best trials in a second experiment, whose plan also has the finished search."""
     plan = plan_sweep()
@@ -114,7 +114,7 @@ def test_a_folder_is_named_after_the_only_experiment_with_missing_runs() -> None
     assert name_experiment(both).startswith("mine_laptop_")
 
 
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_jobs_that_start_together_get_different_folders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.strftime", lambda _: "now")
     plan = plan_sweep()
@@ -124,7 +124,7 @@ def test_jobs_that_start_together_get_different_folders(monkeypatch: pytest.Monk
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.usefixtures("elsewhere")
+@pytest.mark.usefixtures("outside_checkout")
 def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_cannot_win(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

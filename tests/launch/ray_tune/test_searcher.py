@@ -115,11 +115,11 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
 
 
 @pytest.fixture
-def hand_out(planned: Planning, runs: RunsFolder, tmp_path: Path, nodes: object) -> Callable[..., Handout]:
+def hand_out(plan_tables: Planning, runs: RunsFolder, tmp_path: Path, nodes: object) -> Callable[..., Handout]:
     """Return a function that queues pretrainings of Table 5b, one for each width."""
 
     def make(*widths: int, smoke_test: bool = False) -> Handout:
-        plan = planned(expand_table("5b", "laptop", seeds=3))
+        plan = plan_tables(expand_table("5b", "laptop", seeds=3))
         pretrainings = tuple(run for run in plan.runs if run.spec.is_pretraining)[: len(widths)]
         return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs, smoke_test)
 
@@ -202,13 +202,13 @@ def leave_checkpoint(attempt: Attempt, update: int) -> None:
 
 
 def test_a_run_that_advances_survives_any_number_of_failed_trials(
-    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+    hand_out: Callable[..., Handout], hold_run: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(1)
     one_percent = math.ceil(trials.queue.plan.runs[0].spec.updates / 100)
     for percent in range(30):
         assert trials.start() == [0]
-        leave_checkpoint(hold(trials.keys[0]), percent * one_percent)
+        leave_checkpoint(hold_run(trials.keys[0]), percent * one_percent)
         trials.end(0, "running", error=True)
     for _ in range(RETRIES):
         assert trials.start() == [0]
@@ -217,12 +217,12 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
 
 
 def test_a_smoke_tested_run_earns_no_retry_by_a_checkpoint(
-    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+    hand_out: Callable[..., Handout], hold_run: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(1, smoke_test=True)
     for update in range(searcher.SMOKE_TEST_RETRIES + 1):
         assert trials.start() == [0]
-        leave_checkpoint(hold(trials.keys[0]), update)
+        leave_checkpoint(hold_run(trials.keys[0]), update)
         trials.end(0, "running", error=True)
     assert trials.queue.ended == {trials.keys[0]: "failed"}
 
@@ -335,24 +335,24 @@ def test_the_only_node_that_holds_a_run_is_tried_again(
 
 
 def test_a_run_that_has_advanced_waits_for_no_other_node(
-    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+    hand_out: Callable[..., Handout], hold_run: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(8)
     trials.start()
-    leave_checkpoint(hold(trials.keys[0]), 100)
+    leave_checkpoint(hold_run(trials.keys[0]), 100)
     for avoided in ([], ["a"]):
         trials.end_on("a", 0, "a read error")
         assert (trials.start(), trials.list_avoided(0)) == ([0], avoided)
 
 
 def test_an_old_failure_does_not_keep_a_run_on_a_node_that_has_become_faulty(
-    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+    hand_out: Callable[..., Handout], hold_run: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(8)
     trials.start()
     trials.end_on("a", 0, "a read error")
     trials.start()
-    leave_checkpoint(hold(trials.keys[0]), 100)
+    leave_checkpoint(hold_run(trials.keys[0]), 100)
     for _ in range(2):
         trials.end_on("b", 0, "ECC error")
         assert trials.start() == [0]
@@ -375,7 +375,7 @@ def search(**changes: Any) -> Study:
     return Study(say=lambda _: None, **({"method": ["byol", "simclr"]} | options | changes))
 
 
-@pytest.mark.usefixtures("elsewhere", "nodes")
+@pytest.mark.usefixtures("outside_checkout", "nodes")
 def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped(
     runs: RunsFolder, tmp_path: Path
 ) -> None:
@@ -402,12 +402,12 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
 
 
 @pytest.fixture
-def start_search(elsewhere: Path, nodes: object, runs: RunsFolder) -> Callable[[], Handout]:
+def start_search(outside_checkout: Path, nodes: object, runs: RunsFolder) -> Callable[[], Handout]:
     """Return a function that starts or resumes a search over five BYOL trials, as a new command does."""
 
     def start() -> Handout:
         plan = search(method="byol", trials=5).plan().plan
-        trials = Handout(plan, [], Path(tempfile.mkdtemp(dir=elsewhere)), runs)
+        trials = Handout(plan, [], Path(tempfile.mkdtemp(dir=outside_checkout)), runs)
         trials.start()
         return trials
 

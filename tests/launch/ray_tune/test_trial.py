@@ -47,16 +47,16 @@ def reports(monkeypatch: pytest.MonkeyPatch) -> Reports:
 
 
 @pytest.fixture
-def setup(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TrialSetup:
+def setup(run_context: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TrialSetup:
     monkeypatch.setattr("ray.get_runtime_context", lambda: Mock(get_node_id=lambda: "this node"))
-    return TrialSetup(replace(place, commit="before a pull"), tmp_path, package_versions())
+    return TrialSetup(replace(run_context, commit="before a pull"), tmp_path, package_versions())
 
 
 @pytest.fixture
-def config(runs: RunsFolder, tiny: tuple[PretrainSpec, LinearSpec]) -> dict[str, Any]:
+def config(runs: RunsFolder, tiny_specs: tuple[PretrainSpec, LinearSpec]) -> dict[str, Any]:
     resources = asdict(Resources(workers=1, cpus=1, gpu=0.0))
-    key = write_spec(runs, tiny[0])
-    config = {"name": "tiny", "key": key, "rivals": "", "updates": int(tiny[0].updates)}
+    key = write_spec(runs, tiny_specs[0])
+    config = {"name": "tiny", "key": key, "rivals": "", "updates": int(tiny_specs[0].updates)}
     return config | {"resources": resources, "companions": []}
 
 
@@ -91,20 +91,20 @@ def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_
     setup: TrialSetup,
     reports: Reports,
     runs: RunsFolder,
-    tiny: tuple[PretrainSpec, LinearSpec],
+    tiny_specs: tuple[PretrainSpec, LinearSpec],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    write_run(runs, tiny[1], results={VALID_TOP1: 80.0, TOP1: 79.0})
+    write_run(runs, tiny_specs[1], results={VALID_TOP1: 80.0, TOP1: 79.0})
     monkeypatch.setattr(trial, "execute_run", lambda key, *_: runs.read(key))
-    trial.run_trial(config | {"key": write_spec(runs, tiny[1])}, setup)
+    trial.run_trial(config | {"key": write_spec(runs, tiny_specs[1])}, setup)
     assert [report["update"] for report in reports if "linear.loss" in report] == [1, 2, 3]
     assert reports[-1] == {"state": "done", "error": None, VALID_TOP1: 80.0}
 
 
 def test_a_run_of_another_process_is_no_failure(
-    config: dict[str, Any], setup: TrialSetup, reports: Reports, hold: Callable[[str], Attempt]
+    config: dict[str, Any], setup: TrialSetup, reports: Reports, hold_run: Callable[[str], Attempt]
 ) -> None:
-    hold(config["key"])
+    hold_run(config["key"])
     trial.run_trial(config, setup)
     assert reports[-1] == {"state": "interrupted"}
 
@@ -113,12 +113,12 @@ def test_a_running_trial_reports_the_node_of_each_worker(
     config: dict[str, Any],
     setup: TrialSetup,
     reports: Reports,
-    hold: Callable[[str], Attempt],
+    hold_run: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def train(*_: object) -> dict[str, str]:
         write_json(setup.placement_file("trial"), {"nodes": ["a", "b"]})
-        hold(config["key"])
+        hold_run(config["key"])
         return {"state": "done"}
 
     config["resources"]["workers"] = 2

@@ -52,12 +52,12 @@ def test_runs_that_always_fail_do_not_hold_up_the_others(
     tmp_path: Path,
     data: Path,
     runs: RunsFolder,
-    planned: Planning,
+    plan_tables: Planning,
     two_cells: TableSpec,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(node_health, "RETRIES", 1)
-    plan = planned(two_cells)
+    plan = plan_tables(two_cells)
     dying, raising = (run for run in plan.runs if run.kind == "pretrain")
     (runs.attempt_folder(raising.key) / "spool.jsonl").mkdir(parents=True)  # so the run cannot write this file
     killed = set[int]()
@@ -117,10 +117,10 @@ def replace_training(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_trials_reuse_processes(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, runs: RunsFolder, plan_tables: Planning, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replace_training(monkeypatch)
-    plan = planned(expand_table("5b", "laptop", seeds=1))
+    plan = plan_tables(expand_table("5b", "laptop", seeds=1))
     outcome = sweep.execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), print)
     assert outcome.statuses == {run.key: "done" for run in plan.runs}
     assert len({runs.read(run.key).environment["pid"] for run in plan.runs}) < len(plan.runs) / 2
@@ -130,10 +130,10 @@ def test_trials_reuse_processes(
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, runs: RunsFolder, plan_tables: Planning, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The faulty node has the most room, so Ray prefers it."""
-    plan = planned(expand_table("5b", "laptop", seeds=1))
+    plan = plan_tables(expand_table("5b", "laptop", seeds=1))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:2])
     wide, narrow = (run.key for run in plan.runs)
     resources = {wide: on_gpus(2), narrow: on_gpus(1)}
@@ -159,11 +159,11 @@ def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_runs_of_mixed_widths_on_two_nodes_all_get_their_turn(
-    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, runs: RunsFolder, plan_tables: Planning, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     half = Resources(workers=1, cpus=1, gpu=0.5, compiles=False)
     widths = {3: on_gpus(4), 7: on_gpus(2), 8: on_gpus(3)}
-    plan = planned(expand_table("5b", "laptop", seeds=2))
+    plan = plan_tables(expand_table("5b", "laptop", seeds=2))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:12])
     resources = {run.key: widths.get(place, half) for place, run in enumerate(plan.runs)}
     replace_training(monkeypatch)

@@ -39,13 +39,13 @@ MINUTE = 1 / 60  # all times are in hours
 class WatchedTrial:
     """A trial with two ranks in simulated time. This process plays both ranks, and only records their signals."""
 
-    def __init__(self, runs: list[PlannedRun], setup: TrialSetup, hold: Callable[[str], Attempt]) -> None:
+    def __init__(self, runs: list[PlannedRun], setup: TrialSetup, hold_run: Callable[[str], Attempt]) -> None:
         self.runs = runs
         self.setup = setup
         self.signals = list[tuple[int, int]]()  # the number of processes, and the signal
         self.watchdog = Watchdog(setup, print)
         self.watchdog.watch_trial("trial", "a run", runs, Resources(workers=2, cpus=1, gpu=1.0))
-        self._hold = hold
+        self._hold = hold_run
         self._leases = list[Path]()
         self._now_s = 0.0
 
@@ -83,16 +83,16 @@ Watching = Callable[..., WatchedTrial]
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: TableSpec) -> Plan:
-    return planned(two_cells)
+def plan(plan_tables: Callable[..., Plan], two_cells: TableSpec) -> Plan:
+    return plan_tables(two_cells)
 
 
 @pytest.fixture
 def watch(
-    place: RunContext, tmp_path: Path, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+    run_context: RunContext, tmp_path: Path, hold_run: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> Watching:
     def make(*runs: PlannedRun) -> WatchedTrial:
-        trial = WatchedTrial(list(runs), TrialSetup(place, tmp_path, {}), hold)
+        trial = WatchedTrial(list(runs), TrialSetup(run_context, tmp_path, {}), hold_run)
         monkeypatch.setattr(watchdog, "STACK_WRITING_S", 0.0)
         monkeypatch.setattr(watchdog, "signal_processes", lambda own, number: trial.signals.append((len(own), number)))
         return trial
@@ -115,10 +115,10 @@ def test_a_run_may_wait_for_resources_but_not_hang_while_it_starts(trial: Watche
 
 
 def test_the_lease_of_another_process_is_not_taken_for_a_start(
-    trial: WatchedTrial, hold: Callable[[str], Attempt]
+    trial: WatchedTrial, hold_run: Callable[[str], Attempt]
 ) -> None:
     earlier = replace(LeaseOwner.this_process(), began="earlier")
-    (hold(trial.runs[0].key).folder / LEASE_FILE).write_text(json.dumps(asdict(earlier)))
+    (hold_run(trial.runs[0].key).folder / LEASE_FILE).write_text(json.dumps(asdict(earlier)))
     trial.get_resources()
     assert trial.survives(30 * MINUTE)
     assert not trial.survives(MINUTE)

@@ -56,8 +56,8 @@ def join(runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> I
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: TableSpec) -> Plan:
-    return planned(two_cells)
+def plan(plan_tables: Callable[..., Plan], two_cells: TableSpec) -> Plan:
+    return plan_tables(two_cells)
 
 
 @pytest.fixture
@@ -93,11 +93,11 @@ def test_an_idle_job_leaves_unless_a_run_comes_back(plan: Plan, join: Joining) -
 
 
 def test_a_job_waits_for_a_job_that_would_not_write_its_table(
-    plan: Plan, planned: Callable[..., Plan], join: Joining, hold: Callable[[str], Attempt]
+    plan: Plan, plan_tables: Callable[..., Plan], join: Joining, hold_run: Callable[[str], Attempt]
 ) -> None:
     idle = join(plan)
-    for run in take_ready(join(planned(expand_table("5b", "laptop", seeds=1)))):
-        hold(run.key)
+    for run in take_ready(join(plan_tables(expand_table("5b", "laptop", seeds=1)))):
+        hold_run(run.key)
     assert (take_ready(idle), idle.is_left_to_peers()) == ([], False)
 
 
@@ -114,14 +114,14 @@ def test_a_job_replaces_a_job_that_has_just_died(plan: Plan, join: Joining, monk
 
 @pytest.mark.parametrize(("has_failed_before", "moves"), [(False, True), (True, False)])
 def test_broken_probes_that_train_together_move_a_job_only_once(
-    planned: Callable[..., Plan], runs: RunsFolder, one_node_job: Path, has_failed_before: bool, moves: bool
+    plan_tables: Callable[..., Plan], runs: RunsFolder, one_node_job: Path, has_failed_before: bool, moves: bool
 ) -> None:
     table = expand_table("7", "laptop", seeds=1).with_cells(["r50x1_plain", "r50x1_aug", "r50x1_reg", "r50x1_aug_reg"])
     for cell_seed in table.cell_seeds:
         write_run(runs, cell_seed.encoder)
         if has_failed_before:
             write_run(runs, cell_seed.evaluation, "failed")
-    plan = planned(table)
+    plan = plan_tables(table)
     resources = {run.key: Resources(workers=1, cpus=1, gpu=1.0) for run in plan.missing}
     setup = TrialSetup(RunContext(runs="", data="", commit=""), one_node_job.parent, {})
     searcher = PlanSearcher(RunQueue(plan, runs), resources, setup, lambda _: None)
@@ -136,7 +136,7 @@ def test_broken_probes_that_train_together_move_a_job_only_once(
 
 @pytest.mark.parametrize("fault", ["GPU", "compiler", "code"])
 def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
-    one_node_job: Path, place: RunContext, fault: str, monkeypatch: pytest.MonkeyPatch
+    one_node_job: Path, run_context: RunContext, fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The free node would otherwise end one job of the array after another."""
     is_gpu_faulty = fault == "GPU"
@@ -144,9 +144,11 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
     monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
     monkeypatch.setattr(trial, "check_compilations", Mock(side_effect=ConfigError("compiler")))
     monkeypatch.setattr(trial, "find_own_node", lambda: "node")
-    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, place)])
+    monkeypatch.setattr(
+        compile_checks, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, run_context)]
+    )
     with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
-        compile_checks.run_compile_checks(["key"], TrialSetup(place, Path(), {}), ClusterGpus(8), lambda _: None)
+        compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(8), lambda _: None)
     assert one_node_job.exists() == (fault != "code")
 
 

@@ -20,7 +20,7 @@ from harness.tracking.records import RunsFolder
 
 
 @pytest.fixture
-def here(runs: RunsFolder, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+def site(runs: RunsFolder, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     """Return the settings for a checkout that has no tables and no imported encoders."""
     (tmp_path / "checkout" / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
@@ -29,12 +29,12 @@ def here(runs: RunsFolder, data: Path, tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @pytest.fixture
-def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
+def import_file(site: Site) -> Callable[..., tuple[str, list[str]]]:
     """Return a function that imports a file and returns the run's key and the printed messages."""
 
     def run(file: Path, name: str = "theirs", **options: Any) -> tuple[str, list[str]]:
         said: list[str] = []
-        assert import_encoder(file, name, here.runs, "unknown", said.append, ImportOptions(**options)) == name
+        assert import_encoder(file, name, site.runs, "unknown", said.append, ImportOptions(**options)) == name
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         del described["source"], described["pretraining_size"]
         return run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), said
@@ -43,11 +43,11 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
 
 
 @pytest.fixture
-def exported(here: Site) -> Callable[..., Path]:
+def export_to_file(site: Site) -> Callable[..., Path]:
     """Return a function that exports a run to a file."""
 
     def run(key: str, form: str, out: Path) -> Path:
-        assert export_encoder(key, form, out, here.runs, lambda _: None) == 0
+        assert export_encoder(key, form, out, site.runs, lambda _: None) == 0
         return out
 
     return run

@@ -35,12 +35,12 @@ Check = Callable[..., str]
 
 
 @pytest.fixture
-def check(here: Site, imported: Callable[..., tuple[str, list[str]]]) -> Check:
+def check(site: Site, import_file: Callable[..., tuple[str, list[str]]]) -> Check:
     """Return a function that imports a file, compares its features with a network's, and returns what was said."""
 
     def compare(path: Path, network: nn.Module, **options: Any) -> str:
-        key, said = imported(path, "_".join(["theirs", path.stem, *options]), **options)
-        frozen = prepare_for_inference(load_encoder(here.runs, key), IMAGES.device)  # as evaluations use it
+        key, said = import_file(path, "_".join(["theirs", path.stem, *options]), **options)
+        frozen = prepare_for_inference(load_encoder(site.runs, key), IMAGES.device)  # as evaluations use it
         with torch.no_grad():
             ours = frozen(IMAGES)
             theirs = network.eval()(IMAGES).flatten(1)

@@ -53,33 +53,33 @@ def measure_distance_to_tensorflow(site: Site, key: str) -> float:
     "arguments", [[str(V1), "--simclr"], [str(V2), "--simclr"], [str(V2)]], ids=["v1", "v2", "v2 unasked"]
 )
 def test_a_converted_file_gives_tensorflows_outputs(
-    arguments: list[str], here: Site, monkeypatch: pytest.MonkeyPatch
+    arguments: list[str], site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("HARNESS_HOME", str(here.home))
+    monkeypatch.setenv("HARNESS_HOME", str(site.home))
     assert main(["import", *arguments, "--as", "theirs"]) == 0
     assert run_key(read_description("theirs").spec) == KEY
-    assert measure_distance_to_tensorflow(here, KEY) < 1e-4
+    assert measure_distance_to_tensorflow(site, KEY) < 1e-4
 
 
-def test_mean_and_deviation_alone_do_not_give_tensorflows_outputs(here: Site, imported: Import) -> None:
-    key, _ = imported(V1, mean=(0.0,), std=(1.0,))
-    assert measure_distance_to_tensorflow(here, key) > 0.1
+def test_mean_and_deviation_alone_do_not_give_tensorflows_outputs(site: Site, import_file: Import) -> None:
+    key, _ = import_file(V1, mean=(0.0,), std=(1.0,))
+    assert measure_distance_to_tensorflow(site, key) > 0.1
 
 
 def test_an_export_keeps_the_conventions_or_is_refused(
-    imported: Import, exported: Callable[..., Path], tmp_path: Path
+    import_file: Import, export_to_file: Callable[..., Path], tmp_path: Path
 ) -> None:
-    key, _ = imported(V1, simclr=True)
-    assert imported(exported(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
+    key, _ = import_file(V1, simclr=True)
+    assert import_file(export_to_file(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
     with raises_naming(ConfigError, "torchvision", "--format"):
-        exported(key, "torchvision", tmp_path / "out.pth")
+        export_to_file(key, "torchvision", tmp_path / "out.pth")
 
 
-def test_the_option_is_refused_for_a_network_of_another_library(imported: Import, tmp_path: Path) -> None:
+def test_the_option_is_refused_for_a_network_of_another_library(import_file: Import, tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text("import torch\n\ndef build_encoder():\n    return torch.nn.Flatten()\n")
     with pytest.raises(ConfigError, match="--simclr"):
-        imported(file, simclr=True)
+        import_file(file, simclr=True)
 
 
 @pytest.mark.parametrize("padding", ["torch", "same", "same_pool"])

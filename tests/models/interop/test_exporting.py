@@ -41,7 +41,7 @@ def silent(_: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("form", soak_except(["torchvision", "timm"], "torchvision"))
 def test_an_export_loads_into_torchvision(
-    form: str, imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+    form: str, import_file: Callable[..., tuple[str, list[str]]], export_to_file: Callable[..., Path], tmp_path: Path
 ) -> None:
     """Check that torchvision loads an exported encoder and computes the same features.
 
@@ -52,7 +52,7 @@ def test_an_export_loads_into_torchvision(
         for name, buffer in ours.named_buffers():
             buffer.uniform_(0.5, 1.5) if name.endswith("var") else buffer.normal_()
     torch.save(ours.state_dict(), tmp_path / "ours.pth")
-    path = exported(imported(tmp_path / "ours.pth")[0], form, tmp_path / "new" / "out.pth")
+    path = export_to_file(import_file(tmp_path / "ours.pth")[0], form, tmp_path / "new" / "out.pth")
     theirs = torchvision.models.resnet18().eval()
     facts = json.loads((path.parent / "out.pth.json").read_text())
     assert (facts["encoder"], facts["mean"], facts["channels"]) == ("resnet18", list(IMAGENET_MEAN), "RGB")
@@ -65,58 +65,58 @@ def test_an_export_loads_into_torchvision(
 
 
 def test_safetensors_export_and_import(
-    imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+    import_file: Callable[..., tuple[str, list[str]]], export_to_file: Callable[..., Path], tmp_path: Path
 ) -> None:
     """Check that an encoder exported to safetensors and imported again keeps its run key and its kind of padding."""
-    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
-    path = exported(key, "safetensors", tmp_path / "out.safetensors")
+    key, _ = import_file(GOLDEN / "byol_tiny_checkpoint.pkl")
+    path = export_to_file(key, "safetensors", tmp_path / "out.safetensors")
     with safe_open(path, "pt") as file:
         facts = file.metadata()
     assert facts["padding"] == "same"
     assert facts["key"] == key
-    assert imported(path, "back")[0] == key
+    assert import_file(path, "back")[0] == key
 
 
 def test_a_trained_encoder_is_exported(
-    runs: RunsFolder, tiny: Tiny, hold: Callable[[str], Attempt], here: Site
+    runs: RunsFolder, tiny_specs: Tiny, hold_run: Callable[[str], Attempt], site: Site
 ) -> None:
     """Check that the encoder of a pretraining is exported under its default name in the working directory.
 
     The metadata of the file must contain the settings of the pretraining, from which its run key can be computed.
     """
-    key = write_spec(runs, tiny[0])
+    key = write_spec(runs, tiny_specs[0])
     with raises_naming(ConfigError, "encoder.safetensors", "harness status"):
-        export_encoder(key, "safetensors", None, here.runs, silent)
-    hold(key)
+        export_encoder(key, "safetensors", None, site.runs, silent)
+    hold_run(key)
     state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
     save_tensors(runs.attempt_folder(key) / "encoder.safetensors", state)
-    export_encoder(key, "safetensors", None, here.runs, silent)
+    export_encoder(key, "safetensors", None, site.runs, silent)
     with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
         facts = file.metadata()
     assert run_key(parse_spec(json.loads(facts["spec"]), PretrainSpec)) == facts["key"] == key
-    assert (facts["image_size"], json.loads(facts["std"])) == (str(tiny[0].data.image_size), list(IMAGENET_STD))
+    assert (facts["image_size"], json.loads(facts["std"])) == (str(tiny_specs[0].data.image_size), list(IMAGENET_STD))
     back = load_file(f"resnet_tiny-{key}.safetensors")
     assert set(back) == set(state)
     assert all(torch.equal(back[name], state[name]) for name in state)
     with raises_naming(ConfigError, "resnet_tiny", "torchvision", "--format"):
-        export_encoder(key, "torchvision", None, here.runs, silent)
+        export_encoder(key, "torchvision", None, site.runs, silent)
 
 
 def test_runs_that_cannot_be_exported(
-    runs: RunsFolder, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
+    runs: RunsFolder, tiny_specs: Tiny, site: Site, import_file: Callable[..., tuple[str, list[str]]]
 ) -> None:
     """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
     with raises_naming(ConfigError, "nonsense", "harness status"):
-        export_encoder("nonsense", "timm", None, here.runs, silent)
-    with raises_naming(ConfigError, run_key(tiny[1]), tiny[1].subject):
-        export_encoder(write_spec(runs, tiny[1]), "timm", None, here.runs, silent)
-    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+        export_encoder("nonsense", "timm", None, site.runs, silent)
+    with raises_naming(ConfigError, run_key(tiny_specs[1]), tiny_specs[1].subject):
+        export_encoder(write_spec(runs, tiny_specs[1]), "timm", None, site.runs, silent)
+    key, _ = import_file(GOLDEN / "byol_tiny_checkpoint.pkl")
     with raises_naming(ConfigError, "same", "timm", "--format"):
-        export_encoder(key, "timm", None, here.runs, silent)
+        export_encoder(key, "timm", None, site.runs, silent)
     with raises_naming(ConfigError, "checkout", "--out"):
-        export_encoder(key, "safetensors", Path("checkout"), here.runs, silent)
-    group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
+        export_encoder(key, "safetensors", Path("checkout"), site.runs, silent)
+    group = replace(tiny_specs[0], model=replace(tiny_specs[0].model, encoder="resnet18", norm="group"))
     key = write_spec(runs, group)
     (runs.attempt_folder(key) / "encoder.safetensors").write_bytes(b"")
     with raises_naming(ConfigError, "group", "torchvision", "--format"):
-        export_encoder(key, "torchvision", None, here.runs, silent)
+        export_encoder(key, "torchvision", None, site.runs, silent)

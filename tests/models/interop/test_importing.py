@@ -49,10 +49,10 @@ def silent(_: str) -> None:
 
 
 def test_an_import_is_recorded_as_a_finished_run(
-    runs: RunsFolder, imported: Callable[..., tuple[str, list[str]]]
+    runs: RunsFolder, import_file: Callable[..., tuple[str, list[str]]]
 ) -> None:
     file = GOLDEN / "byol_small_checkpoint.pkl"
-    key, said = imported(file)
+    key, said = import_file(file)
     record = runs.read(key)
     spec = read_spec(runs, key)
     assert isinstance(spec, ImportedEncoderSpec)
@@ -69,38 +69,44 @@ def test_an_import_is_recorded_as_a_finished_run(
     torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
 
 
-def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_without_a_checkout(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that outside a checkout, an encoder is described in the working folder, where tables then find it."""
     monkeypatch.delenv("HARNESS_ROOT")
-    import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", here.runs, "unknown", silent)
+    import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", site.runs, "unknown", silent)
     assert read_experiment_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
 
 
 @pytest.mark.slow
-def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
+def test_the_key_depends_on_the_tensors_only(import_file: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
     """Check that equal weights from different files give the same run, and that one changed weight gives another."""
     state = torchvision.models.resnet18().state_dict()
     torch.save(state, tmp_path / "a.pth")
     save_file({k: v for k, v in state.items() if not k.startswith("fc.")}, tmp_path / "b.safetensors")
-    first, _ = imported(tmp_path / "a.pth")
-    assert imported(tmp_path / "b.safetensors", "same_weights")[0] == first
+    first, _ = import_file(tmp_path / "a.pth")
+    assert import_file(tmp_path / "b.safetensors", "same_weights")[0] == first
     state["layer4.1.conv2.weight"][0, 0, 0, 0] += 1
     torch.save(state, tmp_path / "a.pth")
     with raises_naming(ConfigError, "theirs.yaml"):
-        imported(tmp_path / "a.pth")
-    assert imported(tmp_path / "a.pth", "other")[0] != first
+        import_file(tmp_path / "a.pth")
+    assert import_file(tmp_path / "a.pth", "other")[0] != first
 
 
 @pytest.mark.slow
 def test_an_imported_encoder_is_evaluated_like_ours(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+    runs: RunsFolder,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    import_file: Callable[..., tuple[str, list[str]]],
+    tmp_path: Path,
 ) -> None:
     """Check that an imported encoder gets the same evaluation results as the identical encoder of the harness."""
     torch.manual_seed(3)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
-    key, _ = imported(tmp_path / "ours.pth")
+    key, _ = import_file(tmp_path / "ours.pth")
     same = write_spec(runs, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
-    theirs, ours = (execute_run(write_spec(runs, replace(tiny[1], subject=subject)), place) for subject in (key, same))
+    theirs, ours = (
+        execute_run(write_spec(runs, replace(tiny_specs[1], subject=subject)), run_context) for subject in (key, same)
+    )
     assert theirs.state == "done"
     assert theirs.results == ours.results
 
@@ -118,13 +124,13 @@ cells:
 
 
 def test_a_table_cell_names_an_import(
-    runs: RunsFolder, data: Path, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+    runs: RunsFolder, data: Path, import_file: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
     """Check that a table can evaluate an imported encoder, which is never trained and is named in its notes."""
     copy_declarations(tmp_path / "checkout")
     (tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml").write_text(TABLE)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
-    key, _ = imported(tmp_path / "ours.pth")
+    key, _ = import_file(tmp_path / "ours.pth")
     table_spec = expand_table("theirs", "laptop", cell="theirs")
     assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in table_spec.cell_seeds] == [(key, 0, 0), (key, 1, 1)]
     assert list(table_spec.runs()) == [m.evaluation_key for m in table_spec.cell_seeds], (
@@ -151,13 +157,13 @@ def test_a_table_cell_names_an_import(
     assert mentions(note, "theirs")
 
 
-def test_an_imported_cell_cannot_change_settings(imported: Callable[..., object], tmp_path: Path) -> None:
+def test_an_imported_cell_cannot_change_settings(import_file: Callable[..., object], tmp_path: Path) -> None:
     copy_declarations(tmp_path / "checkout")
     path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
     path.write_text(TABLE)
     with raises_naming(ConfigError, "theirs"):
         expand_table("theirs", "laptop")
-    imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    import_file(GOLDEN / "byol_tiny_checkpoint.pkl")
     expand_table("theirs", "laptop")
 
     path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
@@ -166,7 +172,7 @@ def test_an_imported_cell_cannot_change_settings(imported: Callable[..., object]
 
 
 def test_files_that_cannot_be_imported(
-    here: Site, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+    site: Site, import_file: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
     torch.save({"conv1.weight": torch.zeros(64, 3, 7, 7)}, tmp_path / "other.pth")
     (tmp_path / "weights.h5").write_bytes(b"")
@@ -178,13 +184,13 @@ def test_files_that_cannot_be_imported(
         (tmp_path / "other.pth", "x", "other.pth", "conv1.weight", "--architecture"),
     ):
         with raises_naming(ConfigError, *named):
-            imported(file, name)
-    assert not here.runs.path.exists()
+            import_file(file, name)
+    assert not site.runs.path.exists()
     assert not Path("checkout/experiments/imported").exists()
 
 
-def test_keys_do_not_depend_on_the_machine(imported: Callable[..., tuple[str, list[str]]], runs: RunsFolder) -> None:
-    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+def test_keys_do_not_depend_on_the_machine(import_file: Callable[..., tuple[str, list[str]]], runs: RunsFolder) -> None:
+    key, _ = import_file(GOLDEN / "byol_tiny_checkpoint.pkl")
     spec = json.loads((runs.attempt_folder(key) / "spec.json").read_text())
     assert spec == {
         "kind": "imported",

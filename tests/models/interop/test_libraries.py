@@ -46,25 +46,25 @@ FOLDER = Path("model")
 
 
 def assert_same_features(
-    here: Site, key: str, theirs: Callable[[Tensor], Tensor], normalisation: Mapping[str, Any], side: int = IMAGE_SIZE
+    site: Site, key: str, theirs: Callable[[Tensor], Tensor], normalisation: Mapping[str, Any], side: int = IMAGE_SIZE
 ) -> None:
     """Compare an imported encoder with a library's model, giving each the same pixels in its own normalisation."""
     pixels = torch.rand(3, 3, side, side, generator=torch.Generator().manual_seed(1))
-    encoder = load_encoder(here.runs, key).eval()
+    encoder = load_encoder(site.runs, key).eval()
     with torch.no_grad():
         expected = theirs(normalize(pixels, **normalisation))
         torch.testing.assert_close(encoder(normalize(pixels, **IMAGENET)), expected, rtol=0, atol=1e-4)
     assert encoder.features == expected.shape[1]
 
 
-def assert_usable_like_ours(here: Site, key: str) -> None:
+def assert_usable_like_ours(site: Site, key: str) -> None:
     """Check that an encoder takes another size, can be copied and trained, and can be built on the meta device."""
-    encoder = copy.deepcopy(load_encoder(here.runs, key)).train()
+    encoder = copy.deepcopy(load_encoder(site.runs, key)).train()
     encoder(torch.randn(2, 3, 48, 48)).square().sum().backward()
     without_gradient = [name for name, parameter in encoder.named_parameters() if parameter.grad is None]
     assert all(name.endswith("mask_token") for name in without_gradient)
     with torch.device("meta"):
-        assert build_encoder(here.runs, key).eval()(torch.empty(2, 3, 48, 48)).shape == (2, encoder.features)
+        assert build_encoder(site.runs, key).eval()(torch.empty(2, 3, 48, 48)).shape == (2, encoder.features)
 
 
 def change_config(**settings: object) -> None:
@@ -77,14 +77,14 @@ def pre_logits(model: Any) -> Callable[[Tensor], Tensor]:
 
 
 @pytest.mark.parametrize("family", TIMM_MODELS)
-def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
+def test_features_are_timms(family: str, site: Site, import_file: Import) -> None:
     """Check the pooled pre-logits, that the model's size comes with it, and that only a plain ResNet becomes ours."""
     model = write_timm_folder(FOLDER, family)
-    key, _ = imported(FOLDER)
-    assert_same_features(here, key, pre_logits(model), TIMM_MODELS[family][2])
-    assert_usable_like_ours(here, key)
+    key, _ = import_file(FOLDER)
+    assert_same_features(site, key, pre_logits(model), TIMM_MODELS[family][2])
+    assert_usable_like_ours(site, key)
     assert read_description("theirs").image_size == IMAGE_SIZE
-    assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
+    assert isinstance(load_encoder(site.runs, key), ResNet) == (family == "resnet")
 
 
 @pytest.mark.slow
@@ -100,62 +100,62 @@ def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
         ("clip", lambda model, images: model.vision_model(images).pooler_output),
     ],
 )
-def test_features_are_those_of_transformers(family: str, theirs: Any, here: Site, imported: Import) -> None:
+def test_features_are_those_of_transformers(family: str, theirs: Any, site: Site, import_file: Import) -> None:
     """Check each family; the ViT has no weights for a pooler, and CLIP has a tower for text.
 
     I-JEPA and PoolFormer have neither a pooled output nor a class token; one returns tokens, the other a feature map.
     """
     model = write_transformers_folder(FOLDER, family)
-    key, _ = imported(FOLDER)
-    assert_same_features(here, key, lambda images: theirs(model, images), TRANSFORMERS_MODELS[family][2])
-    assert_usable_like_ours(here, key)
+    key, _ = import_file(FOLDER)
+    assert_same_features(site, key, lambda images: theirs(model, images), TRANSFORMERS_MODELS[family][2])
+    assert_usable_like_ours(site, key)
     assert read_description("theirs").image_size == IMAGE_SIZE
-    assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
+    assert isinstance(load_encoder(site.runs, key), ResNet) == (family == "resnet")
     change_config(transformers_version="0.1", attn_implementation="somebody/kernel")
-    assert imported(FOLDER, "again")[0] == key
+    assert import_file(FOLDER, "again")[0] == key
 
 
-def test_a_network_that_only_has_the_tensors_of_a_resnet_stays_timms(here: Site, imported: Import) -> None:
+def test_a_network_that_only_has_the_tensors_of_a_resnet_stays_timms(site: Site, import_file: Import) -> None:
     """Check a ResNet with another activation, which the shapes of its tensors do not show."""
     tensors = write_timm_folder(FOLDER, "resnet").state_dict()
     architecture, arguments, _ = TIMM_MODELS["resnet"]
     change_config(model_args={**arguments, "act_layer": "silu"})
     model = importlib.import_module("timm").create_model(architecture, num_classes=5, act_layer="silu", **arguments)
     model.load_state_dict(tensors)
-    assert_same_features(here, imported(FOLDER)[0], pre_logits(model.eval()), IMAGENET)
+    assert_same_features(site, import_file(FOLDER)[0], pre_logits(model.eval()), IMAGENET)
 
 
-def test_a_resnet_keeps_its_own_mean(here: Site, imported: Import, exported: Callable[..., Path]) -> None:
+def test_a_resnet_keeps_its_own_mean(site: Site, import_file: Import, export_to_file: Callable[..., Path]) -> None:
     """Check that options replace what a model says, are part of its key, and survive an export."""
     model = write_timm_folder(FOLDER, "resnet")
-    import_encoder(FOLDER, "half", here.runs, "", print, ImportOptions(mean=(0.5,), std=HALF, image_size=40))
+    import_encoder(FOLDER, "half", site.runs, "", print, ImportOptions(mean=(0.5,), std=HALF, image_size=40))
     key = run_key(read_description("half").spec)
-    assert_same_features(here, key, pre_logits(model), {"mean": HALF, "std": HALF})
+    assert_same_features(site, key, pre_logits(model), {"mean": HALF, "std": HALF})
     assert read_description("half").image_size == 40
-    assert imported(FOLDER)[0] != key
-    assert imported(exported(key, "safetensors", Path("out.safetensors")), "back")[0] == key
+    assert import_file(FOLDER)[0] != key
+    assert import_file(export_to_file(key, "safetensors", Path("out.safetensors")), "back")[0] == key
 
 
-def test_pickled_and_divided_weights_give_the_same_encoder(imported: Import) -> None:
+def test_pickled_and_divided_weights_give_the_same_encoder(import_file: Import) -> None:
     """Check the other forms in which the hub holds weights."""
     tensors = write_timm_folder(FOLDER, "vit").state_dict()
-    key, _ = imported(FOLDER)
+    key, _ = import_file(FOLDER)
     (FOLDER / "model.safetensors").unlink()
     torch.save(tensors, FOLDER / "pytorch_model.bin")
-    assert imported(FOLDER)[0] == key
+    assert import_file(FOLDER)[0] == key
     (FOLDER / "pytorch_model.bin").unlink()
     parts = {name: f"part{number % 2}.safetensors" for number, name in enumerate(tensors)}
     for part in set(parts.values()):
         save_file({name: tensors[name] for name in parts if parts[name] == part}, FOLDER / part)
     (FOLDER / "model.safetensors.index.json").write_text(json.dumps({"weight_map": parts}))
-    assert imported(FOLDER)[0] == key
+    assert import_file(FOLDER)[0] == key
 
 
-def test_timm_loads_an_export(imported: Import, exported: Callable[..., Path]) -> None:
+def test_timm_loads_an_export(import_file: Import, export_to_file: Callable[..., Path]) -> None:
     """Check that an export has the names of the library, without those of our wrapper."""
     model: Any = write_timm_folder(FOLDER, "vit")
     model.reset_classifier(0)
-    path = exported(imported(FOLDER)[0], "timm", Path("out.pth"))
+    path = export_to_file(import_file(FOLDER)[0], "timm", Path("out.pth"))
     torch.testing.assert_close(torch.load(path, weights_only=True), dict(model.state_dict()), rtol=0, atol=0)
     assert json.loads(Path("out.pth.json").read_text())["mean"] == list(HALF)
 
@@ -169,23 +169,23 @@ def test_timm_loads_an_export(imported: Import, exported: Callable[..., Path]) -
     ],
 )
 def test_an_export_is_imported_as_the_same_encoder(
-    write: Callable[..., object], family: str, here: Site, imported: Import
+    write: Callable[..., object], family: str, site: Site, import_file: Import
 ) -> None:
     """Check that the configuration, the mean and the size of the images survive, which the tensors do not show."""
     write(FOLDER, family)
-    key, _ = imported(FOLDER)
-    export_encoder(key, "safetensors", Path("out.safetensors"), here.runs, print, IMAGE_SIZE)
-    assert imported(Path("out.safetensors"), "back")[0] == key
+    key, _ = import_file(FOLDER)
+    export_encoder(key, "safetensors", Path("out.safetensors"), site.runs, print, IMAGE_SIZE)
+    assert import_file(Path("out.safetensors"), "back")[0] == key
     assert read_description("back").image_size == IMAGE_SIZE
 
 
-def test_the_code_in_an_export_is_not_executed(imported: Import, exported: Callable[..., Path]) -> None:
+def test_the_code_in_an_export_is_not_executed(import_file: Import, export_to_file: Callable[..., Path]) -> None:
     """Check the export of a Python file's encoder, which contains that file."""
-    key, _ = imported(write_python_encoder(Path("mine.py")))
+    key, _ = import_file(write_python_encoder(Path("mine.py")))
     with raises_naming(ConfigError, "out.safetensors", "load_weights"):
-        imported(exported(key, "safetensors", Path("out.safetensors")), "back")
+        import_file(export_to_file(key, "safetensors", Path("out.safetensors")), "back")
     with raises_naming(ConfigError, "Sequential", "timm", "--format"):
-        exported(key, "timm", Path("out.pth"))
+        export_to_file(key, "timm", Path("out.pth"))
 
 
 @pytest.mark.parametrize(
@@ -201,37 +201,37 @@ def test_the_code_in_an_export_is_not_executed(imported: Import, exported: Calla
         ),
     ],
 )
-def test_weights_that_a_python_file_leaves_random_are_named(more: str, named: list, imported: Import) -> None:
+def test_weights_that_a_python_file_leaves_random_are_named(more: str, named: list, import_file: Import) -> None:
     """Check a file that loads no weights, some, or all, and one whose every run would have to load them."""
-    _, said = imported(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + more))
+    _, said = import_file(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + more))
     notes = [line for line in said if "load_weights" in line]
     assert [mentions(note, *named) for note in notes] == ([True] if named else [])
 
 
-def test_a_python_file_needs_only_its_run_afterwards(here: Site, imported: Import) -> None:
+def test_a_python_file_needs_only_its_run_afterwards(site: Site, import_file: Import) -> None:
     """Check the weights and the mean of a file's encoder after its files are gone, and that its copy is verified."""
     defined = runpy.run_path(str(write_python_encoder(Path("mine.py"))))
     model = defined["build_encoder"]().eval()
     torch.save(model.state_dict(), "weights.pt")
     loads = "import torch\nMEAN = STD = 0.5\ndef load_weights(net): net.load_state_dict(torch.load('weights.pt'))\n"
-    key, _ = imported(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + loads))
+    key, _ = import_file(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + loads))
     for file in ("weights.pt", "mine.py"):
         Path(file).unlink()
-    assert_same_features(here, key, model, {"mean": HALF, "std": HALF})
-    assert_usable_like_ours(here, key)
-    (here.runs.attempt_folder(key) / "network.py").write_text("raise SystemExit")
+    assert_same_features(site, key, model, {"mean": HALF, "std": HALF})
+    assert_usable_like_ours(site, key)
+    (site.runs.attempt_folder(key) / "network.py").write_text("raise SystemExit")
     with raises_naming(DataError, "network.py"):
-        load_encoder(here.runs, key)
+        load_encoder(site.runs, key)
 
 
-def assert_refused(here: Site, imported: Import, path: Path, *named: object) -> None:
+def assert_refused(site: Site, import_file: Import, path: Path, *named: object) -> None:
     """Check that an import is refused by one of our checks, or because of an exception whose type is in `named`."""
     with raises_naming(ConfigError, *named) as raised:
-        imported(path)
+        import_file(path)
     cause = raised.value.__cause__
     assert cause is None or type(cause).__name__ in named
     assert "\n" not in str(raised.value)
-    assert not here.runs.path.exists()
+    assert not site.runs.path.exists()
     assert not experiment_file_names("imported")
 
 
@@ -249,9 +249,9 @@ def assert_refused(here: Site, imported: Import, path: Path, *named: object) -> 
         ("", ["build_encoder()"]),
     ],
 )
-def test_python_files_that_are_refused(source: str, named: list, here: Site, imported: Import) -> None:
+def test_python_files_that_are_refused(source: str, named: list, site: Site, import_file: Import) -> None:
     """Check that each mistake gives one sentence, and that nothing is stored."""
-    assert_refused(here, imported, write_python_encoder(Path("mine.py"), source), *named)
+    assert_refused(site, import_file, write_python_encoder(Path("mine.py"), source), *named)
 
 
 def change_weights(**changes: Tensor | None) -> None:
@@ -282,20 +282,20 @@ def change_weights(**changes: Tensor | None) -> None:
         (lambda: change_weights(cls_token=torch.full((1, 1, 24), torch.nan)), ["NaN"]),
     ],
 )
-def test_folders_that_are_refused(damage: Callable[[], object], named: list, here: Site, imported: Import) -> None:
+def test_folders_that_are_refused(damage: Callable[[], object], named: list, site: Site, import_file: Import) -> None:
     """Check that each fault gives one sentence, and that nothing is stored."""
     write_timm_folder(FOLDER, "vit")
     damage()
-    assert_refused(here, imported, FOLDER, *named)
+    assert_refused(site, import_file, FOLDER, *named)
 
 
-def test_a_model_that_needs_code_from_its_repository_is_refused(here: Site, imported: Import) -> None:
+def test_a_model_that_needs_code_from_its_repository_is_refused(site: Site, import_file: Import) -> None:
     write_timm_folder(FOLDER, "vit")
     config = (FOLDER / "config.json").read_text()
     change_config(auto_map={"AutoModel": "code.Model"})
-    assert_refused(here, imported, FOLDER, FOLDER)
+    assert_refused(site, import_file, FOLDER, FOLDER)
     (FOLDER / "config.json").write_text(config)
-    imported(FOLDER)
+    import_file(FOLDER)
 
 
 @pytest.mark.parametrize(
@@ -314,36 +314,36 @@ def test_a_model_that_needs_code_from_its_repository_is_refused(here: Site, impo
     ],
 )
 def test_settings_that_would_load_something_are_refused(
-    name: str, settings: dict[str, Any], here: Site, imported: Import
+    name: str, settings: dict[str, Any], site: Site, import_file: Import
 ) -> None:
     """Check a kernel that is named through an alias, and models inside other models."""
     FOLDER.mkdir()
     (FOLDER / "config.json").write_text(json.dumps({"model_type": "vit", **settings}))
     save_file({}, FOLDER / "model.safetensors")
-    assert_refused(here, imported, FOLDER, name)
+    assert_refused(site, import_file, FOLDER, name)
 
 
 @pytest.mark.slow
-def test_transformers_cannot_reach_the_hub(here: Site, imported: Import, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transformers_cannot_reach_the_hub(site: Site, import_file: Import, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a model that fetches something while it is built, by a setting that no list of ours knows."""
     model = write_transformers_folder(FOLDER, "dinov2")
     monkeypatch.setattr(type(model), "post_init", lambda _: huggingface_hub.get_session().get("http://127.0.0.1:1"))
-    assert_refused(here, imported, FOLDER, "OfflineModeIsEnabled")
+    assert_refused(site, import_file, FOLDER, "OfflineModeIsEnabled")
     assert not huggingface_hub.is_offline_mode()
 
 
-def test_a_resnet_with_finite_weights_may_still_return_nan(here: Site, imported: Import) -> None:
+def test_a_resnet_with_finite_weights_may_still_return_nan(site: Site, import_file: Import) -> None:
     """Check the checkpoint of a training that was about to diverge."""
     tensors = write_timm_folder(FOLDER, "resnet").state_dict()
     torch.save({name: t * 1e20 if "conv" in name else t for name, t in tensors.items()}, "last.pth")
-    assert_refused(here, imported, Path("last.pth"), "NaN")
+    assert_refused(site, import_file, Path("last.pth"), "NaN")
 
 
 @pytest.mark.slow
-def test_transformers_never_fills_in_random_weights(here: Site, imported: Import) -> None:
+def test_transformers_never_fills_in_random_weights(site: Site, import_file: Import) -> None:
     """Check a model that lacks a tensor, which transformers itself would only warn of, and a model for text."""
     write_transformers_folder(FOLDER, "dinov2")
     change_weights(**{"embeddings.cls_token": None})
-    assert_refused(here, imported, FOLDER, 1, "dinov2", "embeddings.cls_token")
+    assert_refused(site, import_file, FOLDER, 1, "dinov2", "embeddings.cls_token")
     write_transformers_folder(Path("text"), "text")
-    assert_refused(here, imported, Path("text"), not_for_images("text", "bert"))
+    assert_refused(site, import_file, Path("text"), not_for_images("text", "bert"))

@@ -51,13 +51,13 @@ def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Tab
     return replace(table, layout=layout, numbers={("byol", TOP1): table.numbers["byol", TOP1]})
 
 
-def test_our_numbers_alone_have_the_papers_shape(example: Build) -> None:
-    latex = render_latex(take_papers_shape(example("22", "complete")))
+def test_our_numbers_alone_have_the_papers_shape(example_table: Build) -> None:
+    latex = render_latex(take_papers_shape(example_table("22", "complete")))
     assert [len(row) for row in read_rows(latex)] == [1 + 5] * 5
 
 
-def test_only_the_view_that_needs_it_takes_both_columns(example: Build) -> None:
-    table = example("16", "complete")
+def test_only_the_view_that_needs_it_takes_both_columns(example_table: Build) -> None:
+    table = example_table("16", "complete")
     assert "\\begin{table*}" in render_latex(table)
     assert "\\begin{table}" in render_latex(take_papers_shape(table))
 
@@ -68,8 +68,8 @@ def test_a_label_neither_continues_the_line_break_above_nor_ends_a_paragraph(tab
     assert not re.search(r"\n *[\[*\n]", render_latex(replace(made, layout=replace(made.layout, caption=label))))
 
 
-def test_merged_labels_are_printed_once(example: Build) -> None:
-    rows = read_rows(render_latex(example("14a", "none")))
+def test_merged_labels_are_printed_once(example_table: Build) -> None:
+    rows = read_rows(render_latex(example_table("14a", "none")))
     assert [row[0] for row in rows] == ["1", "", "", "2", "", "", "3", "", ""]
 
 
@@ -78,10 +78,10 @@ def test_merged_labels_are_printed_once(example: Build) -> None:
 @needs_pdflatex
 @pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
-def test_all_tables_stay_inside_the_margins(example: Build, tmp_path: Path, profile: str, options: str) -> None:
+def test_all_tables_stay_inside_the_margins(example_table: Build, tmp_path: Path, profile: str, options: str) -> None:
     inputs = []
     for name in table_layout_ids():
-        write_table(example(name, "partial", profile), tmp_path)
+        write_table(example_table(name, "partial", profile), tmp_path)
         inputs.append(f"\\input{{table{name}}}\\input{{table{name}.ours}}\\clearpage")
     paper = compile_paper(tmp_path, "\n".join(inputs), options)
     assert not paper.overfull
@@ -140,9 +140,9 @@ def test_quoted_methods_are_cited(name: str) -> None:
 
 @pytest.mark.browser
 @needs_pdflatex
-def test_a_wide_table_takes_both_columns_and_citations_resolve(example: Build, tmp_path: Path) -> None:
+def test_a_wide_table_takes_both_columns_and_citations_resolve(example_table: Build, tmp_path: Path) -> None:
     for name in ("1a", "12"):
-        write_table(example(name, "complete"), tmp_path / "some folder")
+        write_table(example_table(name, "complete"), tmp_path / "some folder")
     body = (
         "\\AddToHook{env/table/begin}{\\typeout{TAKES one}}\\AddToHook{env/table*/begin}{\\typeout{TAKES both}}"
         "\\input{some folder/table1a}\\input{some folder/table12}\\ref{tab:12}"
@@ -188,10 +188,10 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
 @pytest.mark.browser
 @needs_pdflatex
 def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
-    table: Build, example: Build, tmp_path: Path
+    table: Build, example_table: Build, tmp_path: Path
 ) -> None:
     write_table(table(), tmp_path)
-    write_table(example("17", "none"), tmp_path)
+    write_table(example_table("17", "none"), tmp_path)
     calls = (
         "\\harnessnumber{5b}{pred_ema_beta1}{top1}/\\harnesshalfrange{5b}{pred_ema_beta1}{top1}/"
         "$\\harnesspaper{17}{byol_crop_only}{top1}$/\\harnesspaperhalfrange{17}{byol_crop_only}{top1}"

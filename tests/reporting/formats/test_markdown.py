@@ -27,7 +27,7 @@ FORMS = [("6", "none"), ("10", "none"), ("3", "complete"), ("9", "partial"), ("1
 
 
 @pytest.mark.parametrize(("table", "state"), FORMS)
-def test_golden_files(example: Build, table: str, state: str) -> None:
+def test_golden_files(example_table: Build, table: str, state: str) -> None:
     """Check tables of every shape against golden files.
 
     After an intended change, write the files again and review their diff:
@@ -35,7 +35,7 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
     HARNESS_WRITE_GOLDEN=1 python -m pytest tests/reporting
     """
     path = GOLDEN / state / f"table{table}.md"
-    text = render_markdown(example(table, state))
+    text = render_markdown(example_table(table, state))
     if os.environ.get("HARNESS_WRITE_GOLDEN"):
         path.parent.mkdir(exist_ok=True)
         path.write_text(text, encoding="utf-8")
@@ -43,8 +43,8 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["5b", "22", "raft1"])
-def test_decimal_points_are_in_line(example: Build, name: str) -> None:
-    made = example(name, "complete")
+def test_decimal_points_are_in_line(example_table: Build, name: str) -> None:
+    made = example_table(name, "complete")
     rows = [line.split("|")[1:-1] for line in render_markdown(made).splitlines() if line.startswith("|")][2:]
     for column in list(zip(*rows, strict=True))[len(made.layout.columns) :]:
         assert len({cell.index(".") for cell in column if "." in cell}) == 1, column

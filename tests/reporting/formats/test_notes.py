@@ -40,30 +40,32 @@ def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.Mon
         assert mentions(note_lines(built)[0], "float16") == in_float16
 
 
-def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder, write: Callable[..., Record]) -> None:
+def test_seeds_with_different_packages_are_noted(
+    table: Build, runs: RunsFolder, write_record: Callable[..., Record]
+) -> None:
     table_spec = expand_table("5b", "laptop", seeds=2, cell="byol")
     for cell_seed in table_spec.cell_seeds:
         packages = [f"einops==0.{cell_seed.seed}", f"numpy=={version('numpy')}"]
-        write(cell_seed.encoder, "done", environment={"packages": packages})
+        write_record(cell_seed.encoder, "done", environment={"packages": packages})
     collected = Results(runs)
     lines = note_lines(build_table(table().layout, table_spec, collected))
     assert any(mentions(line, "einops", "0.0", "0.1", "BYOL") for line in lines)
     assert "numpy" not in str(lines)
 
 
-def test_cells_that_all_have_one_state_get_one_line(example: Build) -> None:
-    (pending,) = notes_on_missing_results(example("17", "none"))
-    (unprepared,) = notes_on_missing_results(example("10", "none"))
+def test_cells_that_all_have_one_state_get_one_line(example_table: Build) -> None:
+    (pending,) = notes_on_missing_results(example_table("17", "none"))
+    (unprepared,) = notes_on_missing_results(example_table("10", "none"))
     assert mentions(pending.lower(), "pending", 0, 3)
     assert not mentions(unprepared, 0), "this table has no seeds"
     for name, line in (("17", pending), ("10", unprepared)):
-        layout = example(name, "none").layout
+        layout = example_table(name, "none").layout
         assert not any(layout.row_name(row) in line for row in layout.rows)
-    assert not any(mentions(line.lower(), "complete") for line in note_lines(example("17", "complete")))
+    assert not any(mentions(line.lower(), "complete") for line in note_lines(example_table("17", "complete")))
 
 
-def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> None:
-    lines = notes_on_missing_results(example("raft1", "partial"))
+def test_metrics_of_one_cell_in_different_states_are_named(example_table: Build) -> None:
+    lines = notes_on_missing_results(example_table("raft1", "partial"))
     losses, accuracy = (line for line in lines if mentions(line.lower(), "diverged", "raft", "tanbyol-lp"))
     assert mentions(accuracy, "Top-1", 3)
     assert not mentions(accuracy, "Align")
@@ -92,8 +94,8 @@ def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
     assert table().fewer_seeds is None
 
 
-def test_rows_with_fewer_seeds_are_named(example: Build) -> None:
-    made = example("extras", "complete")
+def test_rows_with_fewer_seeds_are_named(example_table: Build) -> None:
+    made = example_table("extras", "complete")
     line, *_ = notes_lost(made, numbers=change_numbers(made, seeds_required=3))
     assert named_cells(made, line) == {number.cell for number in made.numbers.values() if number.seeds_required == 1}
     assert "1000" in line
@@ -139,8 +141,8 @@ def test_changed_code_is_a_warning_for_results_from_mlflow(table: Build) -> None
     assert not list_warnings(made, of_cells=["byol"])
 
 
-def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example: Build) -> None:
-    made = example("4b", "complete")
+def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example_table: Build) -> None:
+    made = example_table("4b", "complete")
     place, number = list(made.numbers.items())[1]
     numbers = {**made.numbers, place: replace(number, marks={"trivial": 1})}
     (warning,) = list_warnings(replace(made, numbers=numbers))
@@ -148,14 +150,14 @@ def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example: B
 
 
 def test_the_warning_about_a_grid_names_the_chosen_value(
-    table: Build, runs: RunsFolder, write: Callable[..., Record]
+    table: Build, runs: RunsFolder, write_record: Callable[..., Record]
 ) -> None:
     table_spec = expand_table("5b", "laptop", seeds=1, cell="byol")
     (cell_seed,) = table_spec.cell_seeds
-    write(cell_seed.encoder, "done")
+    write_record(cell_seed.encoder, "done")
     scores = {"linear_imagenet.top1": 90.0}
     selection = {"chosen": "learning_rate=100.0"}
-    write(cell_seed.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
+    write_record(cell_seed.evaluation, "done", results=scores, flags={"grid_edge": True}, selection=selection)
     built = build_table(table().layout, table_spec, Results(runs))
     assert any(mentions(line, "BYOL", "learning_rate=100.0") for line in list_warnings(built))
 

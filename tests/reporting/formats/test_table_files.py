@@ -62,8 +62,8 @@ SHAPES = [("5b", "imagenet"), ("3", "imagenet"), ("16", "laptop"), ("raft1", "la
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "profile"), soak_except(product(table_layout_ids(), ["imagenet", "laptop"]), *SHAPES))
-def test_the_three_formats_of_each_view_are_one_table(example: Build, name: str, profile: str) -> None:
-    beside = example(name, "partial", profile)
+def test_the_three_formats_of_each_view_are_one_table(example_table: Build, name: str, profile: str) -> None:
+    beside = example_table(name, "partial", profile)
     for view in (beside, take_papers_shape(beside)):
         headings, *rows = read_markdown(view)
         frame = read_csv(view)
@@ -77,8 +77,8 @@ def test_the_three_formats_of_each_view_are_one_table(example: Build, name: str,
 
 
 @pytest.mark.parametrize("name", soak_except(["3", "8", "13"], "3"))
-def test_a_pivoted_table_has_each_number_once(example: Build, name: str) -> None:
-    table = example(name, "complete")
+def test_a_pivoted_table_has_each_number_once(example_table: Build, name: str) -> None:
+    table = example_table(name, "complete")
     frame = read_csv(table)
     ours = frame.filter(regex="ours$").melt()["value"].dropna()
     published = frame.filter(regex="paper$").melt()["value"].dropna()
@@ -86,8 +86,8 @@ def test_a_pivoted_table_has_each_number_once(example: Build, name: str) -> None
     assert sorted(published) == sorted(number.paper.mean for number in table.numbers.values() if number.paper)
 
 
-def test_the_datasets_of_a_wide_table_are_rows_beside_the_papers_numbers(example: Build) -> None:
-    table = example("3", "complete")
+def test_the_datasets_of_a_wide_table_are_rows_beside_the_papers_numbers(example_table: Build) -> None:
+    table = example_table("3", "complete")
     cars = read_csv(table).set_index(["Protocol", "Dataset"]).loc["Fine-tuned", "Cars"]
     assert (cars["BYOL, paper"], cars["SimCLR, paper"]) == (91.6, 91.3)
     assert cars["BYOL, ours"] == pytest.approx(table.numbers["finetune_byol_cars", "transfer.top1"].ours)
@@ -95,8 +95,8 @@ def test_the_datasets_of_a_wide_table_are_rows_beside_the_papers_numbers(example
 
 
 @pytest.mark.slow
-def test_rows_of_datasets_name_the_data_that_a_profile_replaces(example: Build) -> None:
-    frame = read_csv(example("13", "none", "laptop"))
+def test_rows_of_datasets_name_the_data_that_a_profile_replaces(example_table: Build) -> None:
+    frame = read_csv(example_table("13", "none", "laptop"))
     ours = dict(frame.iloc[:, :2].to_numpy())  # the paper's dataset and ours
     assert ours["ImageNet"] == "digits"
     assert ours["Cars"] == ours["Pets"] != "digits", "all synthetic datasets have one title"
@@ -125,8 +125,10 @@ def test_words_stay_out_of_a_column_of_numbers_and_are_no_formulas(table: Build)
 
 
 @pytest.mark.slow
-def test_the_documented_lines_plot_table_16(example: Build, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    table = example("16", "complete")
+def test_the_documented_lines_plot_table_16(
+    example_table: Build, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    table = example_table("16", "complete")
     write_table(table, tmp_path / "tables" / "built" / "imagenet")
     (code,) = re.findall(r"```python\n(.*?)```", (CHECKOUT / "docs" / "paper.md").read_text(), re.DOTALL)
     monkeypatch.chdir(tmp_path)
@@ -141,8 +143,8 @@ def test_the_documented_lines_plot_table_16(example: Build, tmp_path: Path, monk
 # The paper's shape
 
 
-def test_quoted_rows_stand_among_ours_with_a_sign_and_a_citation(example: Build) -> None:
-    view = take_papers_shape(example("1b", "complete"))
+def test_quoted_rows_stand_among_ours_with_a_sign_and_a_citation(example_table: Build) -> None:
+    view = take_papers_shape(example_table("1b", "complete"))
     rows = read_csv(view)
     quoted = rows[rows["Top-1 signs"] == "*"]
     assert quoted["Top-1"].tolist() == [74.2, 70.6, 71.5, 68.6, 76.5]
@@ -152,28 +154,28 @@ def test_quoted_rows_stand_among_ours_with_a_sign_and_a_citation(example: Build)
 
 
 @pytest.mark.parametrize(("name", "quoted", "run"), [("1a", "PIRL", "SimCLR"), ("8", "MaxUp", "Supervised")])
-def test_a_row_that_we_have_run_is_not_cited(example: Build, name: str, quoted: str, run: str) -> None:
-    latex = render_latex(take_papers_shape(example(name, "complete")))
+def test_a_row_that_we_have_run_is_not_cited(example_table: Build, name: str, quoted: str, run: str) -> None:
+    latex = render_latex(take_papers_shape(example_table(name, "complete")))
     assert f"{quoted}\\harnesscite" in latex
     assert f"{run}\\harnesscite" not in latex
 
 
-def test_a_quoted_number_can_be_the_best(example: Build) -> None:
-    table = example("1a", "complete")
+def test_a_quoted_number_can_be_the_best(example_table: Build) -> None:
+    table = example_table("1a", "complete")
     numbers = {place: replace(one, ours=70.0) if one.ours else one for place, one in table.numbers.items()}
     bold = re.findall(r"\*\*(\d+\.\d)", render_markdown(take_papers_shape(replace(table, numbers=numbers))))
     assert bold == ["73.0", "91.1"]
 
 
 @pytest.mark.parametrize("profile", ["laptop", "imagenet-short"])
-def test_nothing_is_quoted_beside_runs_with_another_protocol(example: Build, profile: str) -> None:
-    view = take_papers_shape(example("1a", "complete", profile))
+def test_nothing_is_quoted_beside_runs_with_another_protocol(example_table: Build, profile: str) -> None:
+    view = take_papers_shape(example_table("1a", "complete", profile))
     assert read_csv(view)["Method"].tolist() == ["SimCLR", "BYOL"]
     assert "cite" not in render_latex(view)
 
 
-def test_nothing_is_quoted_in_the_column_of_a_dataset_that_differs(example: Build) -> None:
-    table = example("3", "complete")
+def test_nothing_is_quoted_in_the_column_of_a_dataset_that_differs(example_table: Build) -> None:
+    table = example_table("3", "complete")
     place = ("linear_byol_cars", "transfer.top1")
     numbers = table.numbers | {place: replace(table.numbers[place], at_paper_scale=False)}
     quoted = read_csv(take_papers_shape(replace(table, numbers=numbers))).query("Method == 'SimCLR'")
@@ -225,24 +227,24 @@ def test_toy_data_is_not_compared(table: Build) -> None:
 
 
 @pytest.mark.slow
-def test_the_details_have_the_settings_of_the_profile_and_equal_rows(example: Build) -> None:
-    rows = {row["cell"]: row for row in _rows(example("9", "none", "laptop"))}
+def test_the_details_have_the_settings_of_the_profile_and_equal_rows(example_table: Build) -> None:
+    rows = {row["cell"]: row for row in _rows(example_table("9", "none", "laptop"))}
     assert rows["byol_152x3"]["model.width"] == "2"
-    batches = {row["cell"]: row for row in _rows(example("16", "none", "laptop"))}
+    batches = {row["cell"]: row for row in _rows(example_table("16", "none", "laptop"))}
     assert batches["byol_128"]["schedule.bn_batch_size"] == "4"
     assert (batches["byol_128"]["equal_to"], batches["byol_256"]["equal_to"]) == ("byol_64", "")
-    views = {row["cell"]: row["equal_to"] for row in _rows(example("17", "none", "laptop"))}
+    views = {row["cell"]: row["equal_to"] for row in _rows(example_table("17", "none", "laptop"))}
     assert views["byol_crop_only"] == "byol_crop_and_flip_only byol_crop_and_blur_only"
-    assert not any(row["equal_to"] for row in _rows(example("9", "none")))
+    assert not any(row["equal_to"] for row in _rows(example_table("9", "none")))
 
 
-def test_a_quoted_cell_has_no_number_of_ours(example: Build) -> None:
-    rows = {(row["cell"], row["metric"]): row for row in _rows(example("1a", "none"))}
+def test_a_quoted_cell_has_no_number_of_ours(example_table: Build) -> None:
+    rows = {(row["cell"], row["metric"]): row for row in _rows(example_table("1a", "none"))}
     quoted = rows["moco_v2", "linear_imagenet.top1"]
     ours = rows["byol", "linear_imagenet.top1"]
     assert (quoted["ours"], quoted["seeds"], quoted["paper"], quoted["status"]) == ("", "0", "71.1", "quoted")
     assert (ours["ours"], ours["paper"], ours["status"]) == ("", "74.3", "pending")
 
 
-def test_numbers_that_we_may_have_misread_have_a_column(example: Build) -> None:
-    assert sum(row["paper_uncertain"] == "1" for row in _rows(example("raft1", "none"))) == 6
+def test_numbers_that_we_may_have_misread_have_a_column(example_table: Build) -> None:
+    assert sum(row["paper_uncertain"] == "1" for row in _rows(example_table("raft1", "none"))) == 6

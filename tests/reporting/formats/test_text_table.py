@@ -38,9 +38,9 @@ PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\
     ("state", "profile"),
     soak_except([("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")], ("partial", "imagenet")),
 )
-def test_the_legend_has_exactly_the_signs_that_the_rows_show(example: Build, state: str, profile: str) -> None:
+def test_the_legend_has_exactly_the_signs_that_the_rows_show(example_table: Build, state: str, profile: str) -> None:
     for name in table_layout_ids():
-        made = example(name, state if name in table_ids() else "none", profile)
+        made = example_table(name, state if name in table_ids() else "none", profile)
         rows = "\n".join([line for line in render_markdown(made).splitlines() if line.startswith("|")][2:])
         legend = legend_lines(made)
         for mark, pattern in PATTERNS.items():
@@ -53,7 +53,7 @@ def read_facts(table: Table) -> str:
     return table.caption.replace(table.layout.caption.removesuffix("."), "")
 
 
-def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None:
+def test_the_caption_names_scale_and_seeds(table: Build, example_table: Build) -> None:
     assert mentions(read_facts(table()), 3, "±", 0.25)
     laptop = table("laptop")
     assert mentions(read_facts(laptop), 40, "digits")
@@ -64,13 +64,13 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
     one_of_three = read_facts(table(seeds=1, cell="nopred_ema_beta1"))
     assert mentions(one_of_three, 3)
     assert "±" not in one_of_three
-    assert mentions(read_facts(example("4a", "complete")), 5, 1)
-    assert mentions(read_facts(example("extras", "complete")), 3, 1)
+    assert mentions(read_facts(example_table("4a", "complete")), 5, 1)
+    assert mentions(read_facts(example_table("extras", "complete")), 3, 1)
 
 
 @pytest.mark.parametrize("name", ["5b", "1a", "2a", "9"])
-def test_a_toy_caption_starts_with_the_subject_and_does_not_claim_imagenet(example: Build, name: str) -> None:
-    made = example(name, "complete", "laptop")
+def test_a_toy_caption_starts_with_the_subject_and_does_not_claim_imagenet(example_table: Build, name: str) -> None:
+    made = example_table(name, "complete", "laptop")
     subject, _, setup = made.caption.partition(". Our ")
     assert subject.startswith(made.layout.caption.partition(" (")[0])
     assert "ImageNet" not in subject or "toy" in subject
@@ -90,20 +90,20 @@ def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
     assert texts == ["72.5", "60.1 ≠", "70.9 ± 0.3", "70.7 (2/3)"]
 
 
-def test_the_legend_says_why_a_table_has_no_numbers(example: Build) -> None:
-    (pending,) = legend_lines(example("5b", "none"))
-    unprepared, *_ = legend_lines(example("10", "none"))
+def test_the_legend_says_why_a_table_has_no_numbers(example_table: Build) -> None:
+    (pending,) = legend_lines(example_table("5b", "none"))
+    unprepared, *_ = legend_lines(example_table("10", "none"))
     assert pending[:3] == unprepared[:3] == "-- "
     assert pending != unprepared
 
 
-def test_the_caption_claims_no_runs_that_do_not_exist(example: Build) -> None:
-    assert mentions(read_facts(example("1a", "complete", "laptop")), "digits")
-    assert not re.search(r"\d|digits", read_facts(example("1a", "none", "laptop")))
+def test_the_caption_claims_no_runs_that_do_not_exist(example_table: Build) -> None:
+    assert mentions(read_facts(example_table("1a", "complete", "laptop")), "digits")
+    assert not re.search(r"\d|digits", read_facts(example_table("1a", "none", "laptop")))
 
 
-def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
-    made = example("raft1", "complete")
+def test_the_caption_says_which_ranges_are_hidden(example_table: Build) -> None:
+    made = example_table("raft1", "complete")
     losses = {place: number for place, number in made.numbers.items() if place[1].startswith("pretrain.")}
     accuracies = {place: number for place, number in made.numbers.items() if place not in losses}
     facts = [read_facts(replace(made, numbers=numbers)) for numbers in (made.numbers, accuracies, losses)]
@@ -153,8 +153,8 @@ def test_our_numbers_are_printed_with_their_spread_and_signs(number: CellNumber,
 
 
 @pytest.mark.parametrize("name", ["raft1", "raft3"])
-def test_each_column_of_rafts_tables_has_one_number_format(example: Build, name: str) -> None:
-    for column in list_number_columns(example(name, "complete")):
+def test_each_column_of_rafts_tables_has_one_number_format(example_table: Build, name: str) -> None:
+    for column in list_number_columns(example_table(name, "complete")):
         fractions = [entry.text.split()[0].partition(".")[2] for entry in column.entries if entry.text]
         assert len({re.sub(r"[-+\d]", "0", fraction) for fraction in fractions}) == 1, column.title
 
@@ -171,19 +171,19 @@ def read_labels(table: Table) -> list[list[str]]:
     return [[entry.text for entry in column.entries] for column in list_label_columns(table)]
 
 
-def test_values_that_a_profile_replaces_get_a_column_beside_the_papers(example: Build) -> None:
-    papers, ours = read_labels(example("16", "none", "laptop"))
+def test_values_that_a_profile_replaces_get_a_column_beside_the_papers(example_table: Build) -> None:
+    papers, ours = read_labels(example_table("16", "none", "laptop"))
     assert (papers[::3], ours[::3]) == (["4096", "512", "64"], ["128", "16", "4"])
-    assert read_labels(example("16", "none")) == [papers]
-    *_, papers, ours = read_labels(example("5a", "none", "laptop"))
+    assert read_labels(example_table("16", "none")) == [papers]
+    *_, papers, ours = read_labels(example_table("5a", "none", "laptop"))
     taus = dict(zip(papers, ours, strict=True))
     assert [taus[tau] for tau in ("1", "0.999", "0.99", "0.9", "0")] == ["1", "0.9951", "0.9515", "0.594", "0"]
-    assert "cifar100" in read_labels(example("13", "none", "cifar10"))[-1]
+    assert "cifar100" in read_labels(example_table("13", "none", "cifar10"))[-1]
 
 
-def test_a_blank_label_hides_no_replaced_setting(example: Build) -> None:
+def test_a_blank_label_hides_no_replaced_setting(example_table: Build) -> None:
     replaced = dict.fromkeys(("byol", "batch_512"), (ReplacedSetting("schedule.batch_size", 512, 64),))
-    table = replace(example("extras", "none", "laptop"), replaced=replaced)
+    table = replace(example_table("extras", "none", "laptop"), replaced=replaced)
     assert table.find_hidden_replacements("byol") == {"schedule.batch_size": "64"}
     assert not table.find_hidden_replacements("batch_512")
 
@@ -196,8 +196,10 @@ def test_a_blank_label_hides_no_replaced_setting(example: Build) -> None:
         ("raft1", "laptop", ["ours (digits)", "paper (CIFAR-10)"]),
     ],
 )
-def test_heads_name_the_data_that_a_profile_replaces(example: Build, name: str, profile: str, heads: list[str]) -> None:
-    assert [column.headings[-1] for column in list_number_columns(example(name, "none", profile))][:2] == heads
+def test_heads_name_the_data_that_a_profile_replaces(
+    example_table: Build, name: str, profile: str, heads: list[str]
+) -> None:
+    assert [column.headings[-1] for column in list_number_columns(example_table(name, "none", profile))][:2] == heads
 
 
 # The numbers that the paper prints in bold. If several equal numbers are the best and the paper prints only one of them
@@ -222,8 +224,8 @@ BOLD = {
 
 
 @pytest.mark.parametrize("table", soak_except(BOLD, "9", "12", "14b", "20"))
-def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
-    columns = list_number_columns(example(table, "none"))
+def test_the_best_numbers_of_the_paper_are_bold(example_table: Build, table: str) -> None:
+    columns = list_number_columns(example_table(table, "none"))
     assert sorted(entry.text for column in columns for entry in column.entries if entry.bold) == sorted(BOLD[table])
 
 
@@ -240,8 +242,8 @@ def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("table", soak_except(table_layout_ids(), "3", "5b", "16", "raft1"))
-def test_every_published_number_is_printed(example: Build, table: str) -> None:
-    made = example(table, "partial")
+def test_every_published_number_is_printed(example_table: Build, table: str) -> None:
+    made = example_table(table, "partial")
     texts = []
     for column in list_number_columns(made):
         if column.side == "paper":

@@ -19,7 +19,7 @@ from tests.support import GOLDEN_FOLDER
 from tests.support.messages import raises_naming
 from tests.support.sweeps import declare, expand_named, finish
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 NORM = "pretrain.gradient_norm"
 STEPS = "pretrain.updates"
 SWEEP = "recipe: byol_r50_300ep\ngrid: {tau: [0.9, 0.99]}\nseeds: 1\n"
@@ -36,11 +36,11 @@ def list_columns(keys: str, *metrics: str) -> list[str]:
 
 
 def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
-    write: Callable[..., Record], runs: RunsFolder
+    write_record: Callable[..., Record], runs: RunsFolder
 ) -> None:
     declare(["run", write_experiment(SWEEP)])
     table_spec = expand_named("mine")
-    finish(write, "mine", dict.fromkeys(table_spec.cells, 50.0))
+    finish(write_record, "mine", dict.fromkeys(table_spec.cells, 50.0))
     newer, older = [one for one in table_spec.cell_seeds if one.pretraining]
     for step in range(1, 8):
         runs.metric_log(newer.encoder_key).append(10 * step - 5, {NORM: 1000.0}, is_brief=True)
@@ -83,12 +83,12 @@ def test_only_a_custom_method_can_log_an_undeclared_metric() -> None:
         list_columns(SWEEP, term)
 
 
-def test_divergence_changes_only_the_metrics_of_the_run_that_diverged(write: Callable[..., Record]) -> None:
+def test_divergence_changes_only_the_metrics_of_the_run_that_diverged(write_record: Callable[..., Record]) -> None:
     declare(["run", write_experiment(SWEEP + "test: all\n")])
     healthy, diverged = [one for one in expand_named("mine").cell_seeds if one.pretraining]
-    write(healthy.encoder, "done", results={"pretrain.loss": 0.125})
-    write(healthy.evaluation, "diverged")
-    write(diverged.encoder, "diverged")
+    write_record(healthy.encoder, "done", results={"pretrain.loss": 0.125})
+    write_record(healthy.evaluation, "diverged")
+    write_record(diverged.encoder, "diverged")
 
     study = Study(write_experiment(SWEEP + "test: all\n", "pretrain.loss", "pretrain.top1"))
     (table,) = study.report().tables.values()

@@ -23,7 +23,7 @@ from tests.support.messages import mentions
 from tests.support.sweeps import declare, finish, saved_file
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
 TAU = ["--grid", "objective.tau_base=0.9,0.99"]
 VALIDATION_TITLE = get_metric("linear_imagenet.valid.top1").title
@@ -46,9 +46,11 @@ def report_rows() -> tuple[str, list[list[str]]]:
 
 
 @pytest.mark.slow
-def test_methods_are_shown_beside_their_baselines(write: Callable[..., Record], drawn: list[Figure]) -> None:
+def test_methods_are_shown_beside_their_baselines(
+    write_record: Callable[..., Record], drawn_figures: list[Figure]
+) -> None:
     declare([*SWEEP, "--method", "simclr_r50_300ep"])
-    finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
+    finish(write_record, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
     evaluation = expand_table("mine", "laptop").cell_seeds[0].evaluation_config
     assert mentions(caption, "BYOL", "SimCLR", "resnet_tiny", 16, 40, "digits", evaluation.title)
@@ -56,20 +58,20 @@ def test_methods_are_shown_beside_their_baselines(write: Callable[..., Record], 
     assert validation == VALIDATION_TITLE
     assert test != get_metric("linear_imagenet.top1").title, "the heading names the test split"
     assert rows[1:] == [["BYOL", "60.0", "61.0"], ["SimCLR", "70.0", "71.0"], [UNTRAINED_TITLE, "80.0", "81.0"]]
-    (panel,) = drawn[0].axes
+    (panel,) = drawn_figures[0].axes
     assert [label.get_text() for label in panel.get_yticklabels()] == ["BYOL", "SimCLR", UNTRAINED_TITLE]
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
+@pytest.mark.usefixtures("drawn_figures")
 @pytest.mark.parametrize("test", soak_except(["chosen", "all"], "chosen"))
-def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record], test: str) -> None:
+def test_the_best_row_has_macros_once_it_is_decided(write_record: Callable[..., Record], test: str) -> None:
     declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
     macros = Path("experiments/mine/laptop/mine.numbers.tex")
-    finish(write, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
     report_rows()
     assert "{mine}{best}" not in macros.read_text()
-    finish(write, "mine", {"tau_base0.99": 70.0})
+    finish(write_record, "mine", {"tau_base0.99": 70.0})
     report_rows()
     for definition in ("{top1}{71.0}", r"{Slow \& steady}"):
         assert f"{{mine}}{{best}}{definition}" in macros.read_text()
@@ -77,21 +79,25 @@ def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record]
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
-def test_rows_keep_the_given_order(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_rows_keep_the_given_order(write_record: Callable[..., Record]) -> None:
     methods = ["--method", "simclr", "--method", "byol"]
     declare(["sweep", *methods, "--grid", "optimizer.base_lr=3,0.3,30", "--name", "mine"])
-    finish(write, "mine", {"simclr-base_lr30": 90.0, "simclr-base_lr0.3": 80.0, "byol-base_lr0.3": 95.0})
+    finish(write_record, "mine", {"simclr-base_lr30": 90.0, "simclr-base_lr0.3": 80.0, "byol-base_lr0.3": 95.0})
     labels = [row[:2] for row in report_rows()[1][1:-1]]
     assert labels == [[method, rate] for method in ("SimCLR", "BYOL") for rate in ("3", "0.3", "30")]
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
-def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write_record: Callable[..., Record]) -> None:
     grids = ["--grid", "objective.beta=0,1", "--grid", "objective.temperature=0.3,0.1"]
     declare([*SWEEP, *grids, "--matrix", "--test", "all"])
-    finish(write, "mine", {"beta0": 70.0, "beta1-temperature0.3": 60.0, "beta1-temperature0.1": 50.0, "untrained": 9.0})
+    finish(
+        write_record,
+        "mine",
+        {"beta0": 70.0, "beta1-temperature0.3": 60.0, "beta1-temperature0.1": 50.0, "untrained": 9.0},
+    )
     (rows, first, second), *numbers = report_rows()[1]
     assert (rows, "0.3" in first, "0.1" in second) == ("β", True, True)
     assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], [UNTRAINED_TITLE, "10.0", "10.0"]]
@@ -100,12 +106,12 @@ def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write: Cal
     assert frame.loc[1, [first, second]].tolist() == [61, 51]
 
 
-@pytest.mark.usefixtures("drawn")
-def test_a_matrix_of_methods_shows_only_the_test_results_of_their_winners(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_matrix_of_methods_shows_only_the_test_results_of_their_winners(write_record: Callable[..., Record]) -> None:
     methods = ["--method", "byol", "--method", "simclr"]
     declare(["sweep", *methods, "--grid", "schedule.batch_size=32,64", "--matrix", "--name", "mine"])
     scores = {"byol-batch_size32": 70, "byol-batch_size64": 80, "simclr-batch_size32": 60}
-    finish(write, "mine", scores | {"simclr-batch_size64": 50})
+    finish(write_record, "mine", scores | {"simclr-batch_size64": 50})
     assert report_rows()[1][1:3] == [["32", "70.0", "60.0", "", "61.0"], ["64", "80.0", "50.0", "81.0", ""]]
 
 
@@ -118,14 +124,14 @@ def test_a_matrix_needs_more_than_one_grid(capsys: pytest.CaptureFixture[str]) -
 BOTH = ["--evaluate", "linear_imagenet", "--evaluate", "knn_imagenet"]
 
 
-@pytest.mark.usefixtures("drawn")
+@pytest.mark.usefixtures("drawn_figures")
 def test_several_evaluations_share_pretraining_runs_and_the_first_selects_the_winner(
-    write: Callable[..., Record],
+    write_record: Callable[..., Record],
 ) -> None:
     declare([*SWEEP, *TAU, *BOTH, "--set", "evaluate.epochs=3"])
     assert Counter(run.kind for run in Study("mine").plan().todo) == {"pretrain": 2, "linear": 3, "knn": 3}
     knn = {"tau_base0.9.knn": 90.0, "tau_base0.99.knn": 80.0}
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, **knn})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, **knn})
     assert report_rows()[1][1:3] == [["0.9", "60.0", "", "90.0", ""], ["0.99", "70.0", "71.0", "80.0", "81.0"]]
     declare(["sweep", "mine", "--test", "all"])
     assert report_rows()[1][:3] == [
@@ -135,14 +141,14 @@ def test_several_evaluations_share_pretraining_runs_and_the_first_selects_the_wi
     ]
 
 
-def test_each_evaluation_is_compared_with_the_baseline_by_itself(write: Callable[..., Record]) -> None:
+def test_each_evaluation_is_compared_with_the_baseline_by_itself(write_record: Callable[..., Record]) -> None:
     Path("short.yaml").write_text(
         "extends: linear_imagenet\ndata: {image_size: 8}\n"
     )  # its metrics have the same names
     evaluations = ["--evaluate", "linear_imagenet", "--evaluate", "short.yaml", "--set", "evaluate.momentum=0.5"]
     declare(["sweep", "--method", "byol", "--method", "simclr", *evaluations, "--baseline", "simclr", "--name", "mine"])
     Path("short.yaml").unlink()
-    finish(write, "mine", {"byol": 70.0, "simclr": 60.0, "byol.short": 30.0, "simclr.short": 50.0})
+    finish(write_record, "mine", {"byol": 70.0, "simclr": 60.0, "byol.short": 30.0, "simclr.short": 50.0})
     differences = Study("mine").results().dropna(subset="difference").set_index("cell")["difference"]
     assert differences.to_dict() == {"byol": 10, "byol.short": -20}
 
@@ -180,10 +186,10 @@ def test_a_changed_table_keeps_the_names_of_its_rows() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
-def test_labels_change_no_run(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU])
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     keys = set(expand_table("mine", "laptop").runs())
     labels = ["objective.tau_base=Decay", "tau_base0.99=Ours = slow", "linear_imagenet.top1=Test", "untrained=Random"]
     declare(["sweep", "mine", *(f"--label={label}" for label in labels), "--caption", "Slow targets help."])
@@ -203,10 +209,10 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
-def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write_record: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU, "--label", "untrained=Random"])
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     assert main(["report", *SWEEP[1:], *TAU, "--label", "tau=Decay", "--caption", "Slow.", "--test", "all"]) == 0
     caption, rows = report_rows()
     assert caption.endswith("** Slow.")
@@ -218,7 +224,7 @@ def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write: Ca
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
+@pytest.mark.usefixtures("drawn_figures")
 def test_a_report_with_more_seeds_saves_its_caption_but_not_its_seeds() -> None:
     declare([*SWEEP, *TAU])
     seeds = Study("mine").experiments[0].seeds
@@ -228,7 +234,7 @@ def test_a_report_with_more_seeds_saves_its_caption_but_not_its_seeds() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
+@pytest.mark.usefixtures("drawn_figures")
 def test_a_report_saves_neither_other_runs_nor_the_text_of_a_file() -> None:
     declare([*SWEEP, *TAU])
     before = saved_file("mine").read_text()
@@ -242,11 +248,11 @@ def test_a_report_saves_neither_other_runs_nor_the_text_of_a_file() -> None:
 
 @pytest.mark.slow
 def test_a_label_without_latex_is_plain_text_in_every_file(
-    write: Callable[..., Record], capsys: pytest.CaptureFixture[str]
+    write_record: Callable[..., Record], capsys: pytest.CaptureFixture[str]
 ) -> None:
     label = "<b>[/x] 5% & a|b"
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={label}", f"--label=untrained=_{label}", f"--caption={label}"])
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
     assert [len(row) for row in report_rows()[1]] == [3] * 4
     assert "<b>[/x]" not in Path("experiments/mine/laptop/index.html").read_text()
     latex = "".join(path.read_text() for path in Path("experiments/mine/laptop").glob("*.tex"))
@@ -265,9 +271,9 @@ def read_latex(folder: str) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write: Callable[..., Record]) -> None:
+def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write_record: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={FORMULA}", f"--caption={CITING}"])
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     Study("mine").report()
     latex = read_latex("experiments/mine/laptop")
     assert f"\\caption{{{CITING}}}" in latex["tex"]
@@ -279,10 +285,10 @@ def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write: C
 
 @pytest.mark.slow
 @pytest.mark.parametrize("origin", ["results file", "downloaded file"])
-def test_untrusted_latex_stays_escaped(write: Callable[..., Record], origin: str) -> None:
+def test_untrusted_latex_stays_escaped(write_record: Callable[..., Record], origin: str) -> None:
     attack = r"\input{/etc/passwd}"
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={attack}", f"--caption={attack}"])
-    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     assert main(["export", "results", "--out", "theirs.json"]) == 0
     saved_file("mine").rename("mine.yaml")
     target = ["mine", "--from", "theirs.json"] if origin == "results file" else ["mine.yaml"]
@@ -313,10 +319,10 @@ def test_a_wrong_label_is_refused_and_leaves_the_sweep_as_it_was(capsys: pytest.
     assert saved_file("mine").read_text() == before
 
 
-@pytest.mark.usefixtures("drawn")
-def test_a_search_ranks_its_trials_without_test_results(write: Callable[..., Record]) -> None:
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_search_ranks_its_trials_without_test_results(write_record: Callable[..., Record]) -> None:
     declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,3.0"])
-    finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
+    finish(write_record, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
     assert [row[1:] for row in report_rows()[1][:4]] == [
         [title_setting("optimizer.base_lr"), VALIDATION_TITLE],
         ["0.3", "80.0"],
@@ -326,7 +332,7 @@ def test_a_search_ranks_its_trials_without_test_results(write: Callable[..., Rec
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
+@pytest.mark.usefixtures("drawn_figures")
 def test_long_values_are_rounded_and_short_ones_are_not() -> None:
     declare([*SWEEP, "--grid", f"objective.tau_base={1 / 3},0.99995", "--set", f"optimizer.base_lr={2 / 3}"])
     caption, rows = report_rows()

@@ -36,7 +36,7 @@ pytestmark = pytest.mark.usefixtures("without_mlflow")
 
 @pytest.mark.slow
 def test_imported_encoders_are_compared(
-    own_checkout: Path, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+    own_checkout: Path, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Check that released BYOL checkpoints get an evaluation each, and that the table shows their test results."""
     checkpoints = GOLDEN_FOLDER / "checkpoints"
@@ -50,7 +50,7 @@ def test_imported_encoders_are_compared(
     assert len(table_spec.runs()) == 4
     runs = read_site().runs
     for score, cell_seed in enumerate(table_spec.cell_seeds):
-        record = write(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
+        record = write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
         runs.write(replace(record, key=cell_seed.evaluation_key))
     capfd.readouterr()
     assert main(["report", "theirs"]) == 0

@@ -56,7 +56,7 @@ def build_encoder():
 
 
 @pytest.fixture(autouse=True)
-def _files(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _files(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Write a method that reaches an editable package through a module beside it, and an encoder that imports it."""
     for path, text in {
         MINE: METHOD.format("from utils import factor", "factor()"),
@@ -171,19 +171,21 @@ def test_byol_can_be_subclassed() -> None:
 
 @pytest.mark.slow
 def test_a_run_records_every_version_of_its_packages(
-    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     MINE.write_text(METHOD.format("import utils", 0.001))
     key = write_spec(runs, custom_method_spec(MINE))
     for expected in ([version("numpy")], [version("numpy"), "99"]):
         with pytest.raises(Stopped):
-            execute_run(key, place, stop_requested=lambda: True)
+            execute_run(key, run_context, stop_requested=lambda: True)
         assert runs.read(key).environment["packages"] == [f"numpy=={one}" for one in expected]
         monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"numpy": "99"})
 
 
 @pytest.mark.slow
-def test_features_of_other_versions_are_computed_again(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_features_of_other_versions_are_computed_again(
+    run_context: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
     runs = read_site().runs
     encoder = resolve_encoder(str(NET), "laptop").key
     files = set()
@@ -191,7 +193,7 @@ def test_features_of_other_versions_are_computed_again(place: RunContext, monkey
         spec = logistic_spec(
             "digits", dataset_facts("digits"), encoder, RegularisationRange(count=count, low=1.0, high=9.0)
         )
-        record = execute_run(write_spec(runs, spec), replace(place, runs=str(runs.path)))
+        record = execute_run(write_spec(runs, spec), replace(run_context, runs=str(runs.path)))
         assert record.environment["packages"] == [f"torch=={expected}"]
         files |= {file.stat().st_ino for file in (runs.attempt_folder(encoder) / FEATURES_FOLDER).glob("*-train-*")}
         monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"torch": "99"})

@@ -35,9 +35,11 @@ from tests.support.sweeps import declare
 from tests.support.tiers import soak_except
 
 
-def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, write: Callable[..., Record]) -> None:
+def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(
+    runs: RunsFolder, write_record: Callable[..., Record]
+) -> None:
     cell_seeds = expand_table("5b", "laptop", cell="byol").cell_seeds
-    keys = [write(cell_seed.encoder, "done").key for cell_seed in cell_seeds]
+    keys = [write_record(cell_seed.encoder, "done").key for cell_seed in cell_seeds]
     assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
     assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
     for seed in (4, 10**9):
@@ -59,10 +61,10 @@ def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, wri
     ],
 )
 def test_an_address_without_a_single_run_is_refused(
-    runs: RunsFolder, write: Callable[..., Record], address: str, names: list[object]
+    runs: RunsFolder, write_record: Callable[..., Record], address: str, names: list[object]
 ) -> None:
     for cell_seed in expand_table("5b", "laptop", seeds=2, cell="byol").cell_seeds:
-        write(cell_seed.encoder, "done")
+        write_record(cell_seed.encoder, "done")
     with raises_naming(ConfigError, *names):
         resolve_run_key(address, "laptop", runs)
 

@@ -16,11 +16,11 @@ from harness.tracking.inputs import read_inputs
 from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.messages import raises_naming
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
+pytestmark = pytest.mark.usefixtures("outside_checkout")
 
 
 def test_a_run_whose_training_images_have_changed_is_not_used(
-    runs: RunsFolder, write: Callable[..., Record], data: Path, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, write_record: Callable[..., Record], data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HARNESS_DATA", str(data))
     keys = []
@@ -30,7 +30,7 @@ def test_a_run_whose_training_images_have_changed_is_not_used(
         if cell_seed.seed == 1:
             inputs = dict.fromkeys(inputs, "other images")
         keys.append(write_spec(runs, cell_seed.encoder))
-        write(cell_seed.encoder, "done", inputs=inputs)
+        write_record(cell_seed.encoder, "done", inputs=inputs)
 
     name = refer_to_run("table5b:byol", "laptop", every_seed=True)
     assert read_description(name).runs == {0: keys[0]}

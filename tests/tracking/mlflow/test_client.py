@@ -155,10 +155,10 @@ def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no
     [("mine", "tau_base0.9", "0.9"), pytest.param("table5b", "simclr", "SimCLR", marks=pytest.mark.soak)],
 )
 def test_a_row_is_named_by_its_label(
-    site: Site, write: Callable[..., Record], name: str, cell: str, label: str
+    site: Site, write_record: Callable[..., Record], name: str, cell: str, label: str
 ) -> None:
     declare(["sweep", "byol_r50_300ep", "--name", "mine", "--grid", "objective.tau_base=0.9,0.99"])
-    finish(write, name, {cell: 60.0})
+    finish(write_record, name, {cell: 60.0})
     assert main(["report", name]) == 0
     (row,) = find_runs(site, f"{name} (laptop)", condition="params.seed = '0'")
     assert mentions(row.info.run_name, label, 0)
