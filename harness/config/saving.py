@@ -226,14 +226,20 @@ def _update_setups(experiment: Experiment, table_spec: TableSpec) -> dict[str, S
 def inherit_display(experiment: Experiment, profile: str) -> Experiment:
     """Give a repeated command the display options that were saved with its experiment, unless it states them itself."""
     state = read_state(experiment.name)
-    if experiment.origin.was_saved or not state.command or state.command != experiment.origin.command:
+    if not state.command or state.command != experiment.origin.command:
         return experiment
+    has_same_settings = state.settings == hash_settings(_write_out(experiment))
+    stated = {key for key, place in experiment.origin.places.items() if not is_in_our_files(place)}
+    if experiment.origin.was_saved:
+        # a copy, as in `run one --name two`, has the command of its original, so only its settings identify it
+        if not (has_same_settings and experiment.where("name") == "--name"):
+            return experiment
+        stated = set(_list_display_options(experiment))
     saved = _read_if_valid(experiment.name)
     if saved is None:
         return experiment
-    stated = {key for key, place in experiment.origin.places.items() if not is_in_our_files(place)}
     keys = set(state.display_options) - stated
-    if state.settings != hash_settings(_write_out(experiment)):
+    if not has_same_settings:
         keys.discard("caption")
     inherited = _copy_display(saved.with_setup(profile), experiment, keys)
     return inherited.with_origin(places=experiment.origin.places | {key: saved.where(key) for key in keys})

@@ -103,6 +103,16 @@ def test_repeating_a_command_keeps_its_table(workspace: Workspace) -> None:
     assert "Decay" not in read_table(workspace, "mine")["md"]
 
 
+def test_repeating_a_copy_keeps_its_own_texts(workspace: Workspace) -> None:
+    workspace.do(f"{SWEEP} --label tau=First --caption Original")
+    copy = "run mine --set epochs=4 --name longer"
+    workspace.do(f"{copy} --label tau=Second --caption Longer")
+    written = read_table(workspace, "longer")
+    workspace.do(copy)
+    assert read_table(workspace, "longer") == written
+    assert "Longer" not in workspace.do("run mine --set epochs=5 --name longer").output
+
+
 def test_a_file_decides_what_it_says_and_what_it_no_longer_says(workspace: Workspace) -> None:
     Path("own.yaml").write_text("methods: [byol, simclr]\nlabels: {byol: First}\ncaption: Old\n")
     workspace.do("run own.yaml --label simclr=Second")
