@@ -252,7 +252,8 @@ def _describe_seeds(table: Table) -> str:
     numbers = [number for number in table.numbers.values() if number.seeds_required]
     if not numbers:
         return ""
-    *fewer, most = sorted({number.seeds_required for number in numbers})
+    shown = [number for number in numbers if number.values or number.diverged]
+    *fewer, most = sorted({number.seeds_required for number in shown or numbers})
     seeds = "1 seed" if most == 1 else f"mean of {most} seeds"
     if fewer:
         seeds = f"{fewer[0]} to {most} seeds per result"

@@ -113,6 +113,14 @@ def test_repeating_a_copy_keeps_its_own_texts(workspace: Workspace) -> None:
     assert "Longer" not in workspace.do("run mine --set epochs=5 --name longer").output
 
 
+def test_cells_without_results_do_not_count_in_the_stated_seeds(workspace: Workspace) -> None:
+    file = workspace.root / "tables/built/laptop/table5b.md"
+    workspace.do("run 5b --cell byol,simclr,untrained --seeds 2")
+    caption = file.read_text().splitlines()[0]
+    workspace.do("report 5b")
+    assert file.read_text().splitlines()[0] == caption
+
+
 def test_a_file_decides_what_it_says_and_what_it_no_longer_says(workspace: Workspace) -> None:
     Path("own.yaml").write_text("methods: [byol, simclr]\nlabels: {byol: First}\ncaption: Old\n")
     workspace.do("run own.yaml --label simclr=Second")

@@ -280,6 +280,8 @@ class RandomCommands:
         commands = [("report", *address), ("report", *address), self._run_by_name(target), words]
         if self._omits_seeds(target, words):
             commands = [words]  # the others would show the seeds of earlier commands again
+        elif target.name in TABLES and (count_seeds(words) or 1) > 1:
+            commands = [words]  # the others would list only the usual seeds for the cells that were left out
         elif self.random.random() < 0.15 and target.name not in TABLES:  # only some cells of these tables are run
             runs = json.loads(self.model.command("status", *address, "--json").output)
             assert {run["state"] for run in runs} <= {"done", "diverged", "skipped"}, f"{target} seems unfinished"
