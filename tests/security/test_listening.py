@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import psutil
@@ -19,6 +18,7 @@ pytest.importorskip("ray")
 import ray
 
 from harness.execution.context import RunContext
+from harness.launch.driver import TrialSetup
 from harness.launch.ray_cluster import connect_to_ray
 from harness.launch.ray_train.trainer import train_with_workers
 from tests.support import CHECKOUT, python_path
@@ -55,13 +55,8 @@ def test_the_workers_of_a_run_listen_only_on_loopback(tmp_path: Path) -> None:
         sockets = psutil.Process().net_connections("inet")
         return {"addresses": [each.laddr.ip for each in sockets if each.status == psutil.CONN_LISTEN]}
 
-    setup = SimpleNamespace(
-        folder=tmp_path,
-        placement_file=lambda name: tmp_path / name,
-        read_nodes=lambda _name: [],
-        has_dashboard=False,
-        context=RunContext(runs=str(tmp_path / "runs"), data=str(tmp_path / "data"), commit="", silent_rank_s=600),
-    )
+    context = RunContext(runs=str(tmp_path / "runs"), data=str(tmp_path / "data"), commit="", silent_rank_s=600)
+    setup = TrialSetup(context, tmp_path, versions={})
     config = {"resources": {"workers": 2, "cpus": 0.5, "gpu": 0}, "one_node": True, "avoided_nodes": []}
     config |= {"name": "listening", "key": "0" * 16}
     addresses = train_with_workers(lambda _device: None, list_addresses, config, setup, "run")["addresses"]
