@@ -28,8 +28,8 @@ needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
 GOALS = $(or $(MAKECMDGOALS),help)
 only_for = $(foreach name,$(1),$(if $(call from_command_line,$(name)),$(if $(filter $(2),$(GOALS)),, \
   $(error $(name) does not apply to `make $(GOALS)`, only to: $(subst %,*,$(2))))))
-TABLE_TARGETS = table% figure% plan% smoke-test-% report% findings paper status doctor
-JOB_TARGETS = table% figure% smoke-test-% accept% doctor
+TABLE_TARGETS = table% figure% all plan% smoke-test-% report% findings paper status doctor
+JOB_TARGETS = table% figure% all smoke-test-% accept% doctor
 $(call only_for,CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS,$(TABLE_TARGETS))
 $(call only_for,SEEDS PRECISION,$(TABLE_TARGETS) accept%)
 $(call only_for,PROFILE,$(TABLE_TARGETS) accept)
@@ -48,7 +48,7 @@ $(call only_for,FRESH,try-fresh)
 $(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
+.PHONY: help setup tables figures all plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
 .PHONY: bench-step bench-frozen accept accept-cifar10 findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 .SECONDEXPANSION:
@@ -79,11 +79,14 @@ table%: $$(call needs,$$*) ## train and evaluate what a table such as table5b st
 figure%: $(call needs) ## train and evaluate what a figure such as figure3a still needs, then draw the figure
 	@$(HARNESS) run $@ $(OPTIONS) $(SLURM_OPTIONS)
 
-tables: $(call needs,$(or $(TABLES),all)) ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
+tables: $(call needs,$(or $(TABLES),tables)) ## make Tables 1-22 of the BYOL paper, or a selection such as TABLES="5a table14 figure3b"
 	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
 
 figures: $(call needs) ## make all figures
 	@$(HARNESS) run figures $(OPTIONS) $(SLURM_OPTIONS)
+
+all: $(call needs,all) ## make every table and figure, including RAFT's, with the findings and the HTML page
+	@$(HARNESS) run all $(OPTIONS) $(SLURM_OPTIONS)
 
 ##@ Plan and test before a long sweep
 # Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
@@ -103,7 +106,7 @@ accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 
-plan: $(call needs) ## estimate the cost of all tables without running anything [GPU=h100] [GPUS=64]
+plan: $(call needs) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
 ##@ Report on finished runs
@@ -111,19 +114,19 @@ report-table% report-figure%: .venv/ready ## write one table, or draw one figure
 	@$(HARNESS) report $(@:report-%=%) $(REPORTING)
 
 report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
-	@$(HARNESS) report $(or $(TABLES),tables) $(REPORTING)
+	@$(HARNESS) report $(or $(TABLES),all) $(REPORTING)
 
 findings: .venv/ready ## compare the papers' findings with ours, from finished runs [FROM=results.json]
 	@$(HARNESS) report findings $(REPORTING)
 
 paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [TWO_COLUMNS=1] [FROM=results.json]
-	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(REPORTING) $(if $(filter-out 0,$(TWO_COLUMNS)),--columns 2)
+	@$(HARNESS) report --pdf $(or $(TABLES),all) $(REPORTING) $(if $(filter-out 0,$(TWO_COLUMNS)),--columns 2)
 
 ##@ Inspect runs and machines
 status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
-doctor: $(call needs,$(or $(TABLES),all)) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
+doctor: $(call needs,$(or $(TABLES),tables)) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
 	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
 
 sync: .venv/ready ## send all records and metrics to MLflow

@@ -23,7 +23,7 @@ from harness.study.targets import resolve_targets
 if TYPE_CHECKING:
     from harness.data.preparation.prepare_command import PrepareOptions
 
-_PAPERS_TARGET = re.compile(r"(no-)?(table|figure|\d)")
+_PAPERS_TARGET = re.compile(r"(no-)?(table|figure|\d)|all$")
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import os
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -71,6 +72,7 @@ from harness.tracking.results import Results
 
 Target = Reference | Experiment
 Refusals = dict[str, list[str]]  # the skipped targets, grouped by reason
+BYOL_TABLES = range(1, 23)  # the numbers of the tables in the BYOL paper
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,7 +85,7 @@ class Request:
         figures: the ids of the requested figures of the papers.
         drawn: the ids of the experiments that figures plot in place of the papers' tables.
         findings: whether the table of the papers' findings is requested.
-        everything: whether all tables and figures of the papers are requested, which also writes an HTML page.
+        everything: whether the target is `all`, which also writes the findings and an HTML page.
 
     """
 
@@ -219,7 +221,7 @@ def resolve_targets(
     if names_own_runs(changes):
         command = replace(command, profile=importer.profile)
     fitting = _list_fitting_targets(bases, changes, refusals)
-    if everything:  # the user did not explicitly ask for the skipped tables
+    if everything or "tables" in targets:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
     if fitting:  # imports can take minutes, so they wait until it is clear that some target can use them
         changes = importer.import_inputs(changes)
@@ -388,11 +390,12 @@ def read_targets(
 ) -> tuple[list[Experiment], list[str], bool]:
     """Return the experiments and figure ids that the targets name, and whether they cover the papers completely.
 
-    `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables`, or no target at all,
-    means all tables and figures of the papers. `no-table9` leaves out Table 9, and every figure that draws its cells.
+    `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables` means Tables 1 to 22 of
+    the BYOL paper. `all`, or no target, means every table and figure. `no-table9` leaves out Table 9, and every figure
+    that draws its cells; without another target, it means `tables no-table9`.
     """
     custom = _list_saved(source)
-    named = [one if isinstance(one, Experiment) else str(to_plain(one, "target")) for one in targets]
+    named = [one if isinstance(one, Experiment) else str(to_plain(one, "target")) for one in targets] or ["all"]
     exclusions = [str(one) for one in named if _is_exclusion(one, custom)]
     named = [one for one in named if one not in exclusions] or ["tables"]
     found: list[Experiment] = []
@@ -409,7 +412,7 @@ def read_targets(
         found = [one for one in found if one.id not in left_out]
         figures = [one for one in figures if FIGURES[one].cells.keys().isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
-    return distinct, list(dict.fromkeys(figures)), "tables" in named and not exclusions
+    return distinct, list(dict.fromkeys(figures)), "all" in named and not exclusions
 
 
 def _read_target(
@@ -418,9 +421,11 @@ def _read_target(
     """Return the experiments and the ids of the figures that one target names."""
     experiments = []
     figures = []
-    if target == "tables":
+    if target == "all":
         experiments = [_read_papers_table(table) for table in table_layout_ids()]
         figures = list(FIGURES)
+    elif target == "tables":
+        experiments = [_read_papers_table(table) for table in table_layout_ids() if is_byol_table(table)]
     elif target == "figures":
         figures = list(FIGURES)
     elif target == "findings":
@@ -439,6 +444,12 @@ def _read_target(
         tables = _match_ids(target.removeprefix("table"), table_layout_ids(), "table", custom)
         experiments = [_read_papers_table(table) for table in tables]
     return experiments, figures
+
+
+def is_byol_table(table: str) -> bool:
+    """Return whether an id such as `5b` belongs to one of the numbered tables of the BYOL paper."""
+    numbered = re.fullmatch(r"(\d+)[a-z]?", table)
+    return numbered is not None and int(numbered[1]) in BYOL_TABLES
 
 
 def _read_target_file(path: str, importer: Importer) -> Experiment:
@@ -483,7 +494,8 @@ def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]
     if parts := [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]:
         return parts
     papers = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in FIGURES]
-    others = ["tables", "figures", "findings", *papers, *list_methods(), *experiment_file_names("recipes"), *custom]
+    groups = ["all", "tables", "figures", "findings"]
+    others = [*groups, *papers, *list_methods(), *experiment_file_names("recipes"), *custom]
     what = noun if noun == "figure" or name[:1].isdigit() else "target"
     raise ConfigError(f"{unknown_name_message(name, known, what, also=others)} (`harness list` describes them)")
 

@@ -59,7 +59,7 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
     marked_home: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     out = marked_home / "tables" / "built" / "laptop"
-    assert main(["report", "tables"]) == 0
+    assert main(["report", "all"]) == 0
     assert main(["report", "5b"]) == 0
     texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
     assert "/table5b.notes.md" in texts[0]

@@ -169,7 +169,7 @@ def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.Mo
 def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the paper after Tables 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
     monkeypatch.setenv("PATH", "")
-    (source,) = Study("tables", source=export_table_5(Path())).report(pdf=True).files
+    (source,) = Study("all", source=export_table_5(Path())).report(pdf=True).files
     floats = re.findall(r"\{(\w+)\}\\input\{\w+/(\w+)", source.read_text(encoding="utf-8"))
     assert floats == [
         ("5a", "table5a"),
@@ -184,7 +184,7 @@ def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> No
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
 def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_columns(tmp_path: Path) -> None:
-    resolved = Study("tables", profile="imagenet").resolved
+    resolved = Study("all", profile="imagenet").resolved
     results = Reproduction(resolved)
     tables = build_tables(resolved, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
     source, pdf = write_paper(resolved, tables, {}, results, tmp_path, two_columns=False).files

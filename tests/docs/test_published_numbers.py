@@ -39,7 +39,7 @@ def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> 
 @pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> None:
-    study = harness.Study("tables", source=RESULTS / "laptop.json.gz")
+    study = harness.Study("all", source=RESULTS / "laptop.json.gz")
     report = study.report()
     drawings = draw_figures(study, report)
     page = compose_page(report, drawings)

@@ -124,10 +124,10 @@ def test_a_probe_that_trains_on_the_validation_split_selects_nothing(
 @pytest.mark.slow
 def test_a_probe_that_trains_on_the_validation_split_has_only_test_scores(capsys: pytest.CaptureFixture[str]) -> None:
     sweep = ["byol", *RATES, "--set", "epochs=1", "--set", "data.image_size=8"]
-    run_here(*sweep, "--evaluate", "linear_raft", "--test", "all", "--name", "all")
+    run_here(*sweep, "--evaluate", "linear_raft", "--test", "all", "--name", "open")
     cells = {"byol-base_lr0.2", "byol-base_lr0.4", "untrained"}
-    assert {(cell, metric) for cell, metric, _ in list_numbers("all")} == {(cell, RAFT_TOP1) for cell in cells}
-    assert not harness.results("all")["metric"].str.contains(".valid.", regex=False).any()
+    assert {(cell, metric) for cell, metric, _ in list_numbers("open")} == {(cell, RAFT_TOP1) for cell in cells}
+    assert not harness.results("open")["metric"].str.contains(".valid.", regex=False).any()
     capsys.readouterr()
     assert main(["export", "all:best"]) == 2
     assert mentions(capsys.readouterr().err, "train+valid")

@@ -106,7 +106,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     shutil.copy(EXAMPLE_METHODS["vicreg"], "vicreg.py")
     common = ["--set", "schedule.epochs=10"]
     weight = ["--set", "objective.settings.weight=0.01"]
-    declare([*SWEEP, *common, *weight, "--method", "byol", "--method", "vicreg.py", "--name", "all"])
+    declare([*SWEEP, *common, *weight, "--method", "byol", "--method", "vicreg.py", "--name", "together"])
     declare([*SWEEP, *common, *weight, "--name", "a"])
     declare([*SWEEP[:3], "byol", *common, "--name", "b"])
     declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
@@ -115,11 +115,11 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
         cell_seeds = expand_table(name, "laptop").cell_seeds
         return {one.cell: one.evaluation_key for one in cell_seeds if one.cell != UNTRAINED_CELL}
 
-    together = evaluation_keys("all")
+    together = evaluation_keys("together")
     assert together == evaluation_keys("a") | evaluation_keys("b") | evaluation_keys("c")
     assert list(together) == ["mine", "byol", "vicreg"]
-    assert main(["report", "all"]) == 0
-    lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
+    assert main(["report", "together"]) == 0
+    lines = (tmp_path / "home" / "experiments" / "together" / "laptop" / "together.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
     assert rows[2:] == ["mine", "BYOL", "VICReg", UNTRAINED_TITLE]
 

@@ -86,6 +86,21 @@ def test_a_single_table_is_reported_from_a_file() -> None:
     assert shlex.split(dry_run("report-table5b", "FROM=x.json").stdout)[2:] == ["report", "table5b", "--from", "x.json"]
 
 
+@pytest.mark.parametrize(
+    ("goal", "target"),
+    [
+        ("tables", "tables"),
+        ("plan", "tables"),
+        ("doctor", "tables"),
+        ("all", "all"),
+        ("report", "all"),
+        ("paper", "all"),
+    ],
+)
+def test_only_reports_and_make_all_go_beyond_the_byol_tables(goal: str, target: str) -> None:
+    assert shlex.split(dry_run(goal).stdout)[-1] == target
+
+
 def test_a_profile_is_passed_only_if_the_user_has_set_it() -> None:
     assert "--profile" not in dry_run("report", "TABLES=other").stdout
     assert "--profile laptop" in dry_run("report", "TABLES=other", "PROFILE=laptop").stdout

@@ -12,6 +12,7 @@ from harness.planning.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
 from harness.planning.machines import read_machines
 from harness.planning.plan import make_plan, total_device_hours
 from harness.reporting.figures.papers import FIGURES
+from harness.study.targets import is_byol_table
 from harness.tracking.records import RunsFolder
 
 INTRODUCTION = """\
@@ -25,8 +26,8 @@ the follow-up paper RAFT (Shi et al. 2020). The other names are experiments that
 Rows of other methods are [only quoted](protocol.md#results-quoted-from-the-paper).
 
 The [data](data.md#public-datasets), seeds and hours are for the paper's scale. **The hours are predictions** from
-`harness plan NAME --profile imagenet --gpu h100`. Tables share many runs, so all of them together take only
-{total} H100-hours, and less with `SEEDS=1`.
+`harness plan NAME --profile imagenet --gpu h100`. Tables share many runs, so `make tables` (Tables 1-22) takes only
+{tables} H100-hours, and `make all` (with the other tables and the figures) takes {everything}.
 
 ## Tables
 
@@ -34,8 +35,7 @@ The [data](data.md#public-datasets), seeds and hours are for the paper's scale. 
 | --- | --- | --- | --- | --- |"""
 
 FIGURES_HEAD = """
-`make table6` (the augmentations) and `make table10` (the sizes of the datasets) train nothing. `make tables` builds
-everything, and `TABLES="5a 5b"` selects a subset.
+`make table6` (the augmentations) and `make table10` (the sizes of the datasets) train nothing.
 
 ## Figures
 
@@ -47,18 +47,25 @@ def compose_catalogue() -> str:
     """Return the page. It does not depend on the runs, the GPU or the loader of the machine that writes it."""
     speeds = MachineSpeeds(read_machines()["h100"])
     all_runs = {}
+    byol_runs = {}
     rows = []
     with tempfile.TemporaryDirectory() as empty:
         for table in table_ids():
             table_spec = expand_table(table, "imagenet")
             runs = make_plan([table_spec], RunsFolder(Path(empty)), speeds).runs
             all_runs.update({run.key: run for run in runs})
+            if is_byol_table(table):
+                byol_runs.update({run.key: run for run in runs})
             datasets = ", ".join(dict.fromkeys(run.dataset for run in runs))
             hours = format_range(total_device_hours(runs))
             question = read_table(table).display.question
             rows.append(f"| `make table{table}` | {question} | {datasets} | {len(table_spec.seeds)} | {hours} |")
 
-    lines = [INTRODUCTION.format(total=format_range(total_device_hours(all_runs.values()))), *rows, FIGURES_HEAD]
+    introduction = INTRODUCTION.format(
+        tables=format_range(total_device_hours(byol_runs.values())),
+        everything=format_range(total_device_hours(all_runs.values())),
+    )
+    lines = [introduction, *rows, FIGURES_HEAD]
     for name, figure in FIGURES.items():
         lines.append(f"| `make figure{name}` | {figure.caption} | {', '.join(figure.cells)} |")
     return "\n".join(lines) + "\n"

@@ -37,7 +37,7 @@ have 50 test images, so one image is worth two points.
 ```
 make report FROM={RESULTS}    # rebuilds these tables and figures in tables/built/, without training
 make paper FROM={RESULTS}     # rebuilds the PDF
-make tables && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in 1.5 to 4 hours
+make all && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in 1.5 to 4 hours
 ```
 """
 
@@ -85,7 +85,7 @@ def draw_figures(study: Study, report: Report) -> list[Drawing]:
 
 def write_results() -> None:
     folder = CHECKOUT / FOLDER
-    study = Study("tables", profile="laptop", source=CHECKOUT / RESULTS)
+    study = Study("all", profile="laptop", source=CHECKOUT / RESULTS)
     report = study.report()
     drawings = draw_figures(study, report)
     (folder / "README.md").write_text(compose_page(report, drawings), encoding="utf-8")

@@ -544,7 +544,8 @@ def is_valid_name(name: str) -> bool:
 def is_reserved_name(name: str) -> bool:
     if name in list_methods() or name.isdigit() or name.partition("-")[0] in table_ids():
         return True
-    return name.startswith(("table", "figure")) or name in ("results", "findings", *experiment_file_names("recipes"))
+    reserved = ("all", "results", "findings", *experiment_file_names("recipes"))
+    return name.startswith(("table", "figure")) or name in reserved
 
 
 def is_method_file(reference: str) -> bool:

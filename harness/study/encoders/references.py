@@ -157,7 +157,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
         if (runs.path / address).is_dir():
             runs.read(address)  # `read` raises an error if the record belongs to another user
         raise ConfigError(
-            f"there is no run {address} in {runs.path}; `harness status tables` lists the cells, such as table5b:byol"
+            f"there is no run {address} in {runs.path}; `harness status all` lists the cells, such as table5b:byol"
         )
     raise ConfigError(
         f"{address} matches the keys of {len(matches)} runs, {', '.join(matches[:4])}; give more characters"
