@@ -8,14 +8,14 @@ rows:
   - {cell: byol, label: BYOL, predictor: true, target: moving average, beta: 0}
   - {cell: pred_ema_beta1, label: BYOL + negatives, predictor: true, target: moving average, beta: 1}
   - {cell: nopred_ema_beta1, label: SimCLR + target, predictor: false, target: moving average, beta: 1}
-  - {cell: pred_sg_beta1, label: SimCLR + predictor, predictor: true, target: stop gradient, beta: 1}
+  - {cell: pred_sg_beta1, label: SimCLR + predictor + stop gradient, predictor: true, target: stop gradient, beta: 1}
   - {cell: simclr, label: SimCLR, predictor: false, target: online, beta: 1}
   - {cell: nopred_sg_beta1, label: SimCLR + stop gradient, predictor: false, target: stop gradient, beta: 1}
   - {cell: pred_online_beta1, label: SimCLR + predictor, predictor: true, target: online, beta: 1}
-  - {cell: pred_sg_beta0, label: BYOL w/o target, predictor: true, target: stop gradient, beta: 0}
+  - {cell: pred_sg_beta0, label: BYOL w/o EMA, predictor: true, target: stop gradient, beta: 0}
   - {cell: pred_online_beta0, label: BYOL w/o target, predictor: true, target: online, beta: 0}
   - {cell: nopred_ema_beta0, label: BYOL w/o predictor, predictor: false, target: moving average, beta: 0}
-  - {cell: nopred_sg_beta0, label: BYOL w/o both, predictor: false, target: stop gradient, beta: 0}
+  - {cell: nopred_sg_beta0, label: BYOL w/o predictor and EMA, predictor: false, target: stop gradient, beta: 0}
   - {cell: nopred_online_beta0, label: BYOL w/o both, predictor: false, target: online, beta: 0}
 paper:
   byol: {linear_imagenet.top1: {mean: 72.5}}

@@ -157,8 +157,25 @@ def test_every_cell_has_its_own_name(table: str) -> None:
 
 
 def test_a_cell_is_named_by_its_unique_label_or_else_by_all() -> None:
-    names = read_table_layout("19").cell_names()
-    assert names["simclr"] == "SimCLR"
-    assert mentions(names["nopred_sg_beta0"], "BYOL w/o both", "predictor", "stop gradient", "β 0")
+    names = read_table_layout("21").cell_names()
+    assert names["byol"] == "Baseline (moving average)"
+    assert mentions(names["lambda_2.0"], "No moving average", "λ 2")
     batches = read_table_layout("16")
     assert batches.short_names(["byol_256", "simclr_64", "byol_64"]) == ["batch size 256, BYOL", "batch size 64"]
+
+
+@pytest.mark.parametrize("table", table_layout_ids())
+def test_no_table_has_the_same_label_for_different_rows(table: str) -> None:
+    """A variant's name may repeat only beside different numbers, such as the values of λ in Table 21."""
+    layout = read_table_layout(table)
+    labels = []
+    for row in layout.rows:
+        values = [row.get(column) for column in layout.columns]
+        if "label" in layout.columns:
+            values = [row["label"], *(value for value in values if type(value) in (int, float))]
+        labels.append(tuple(values))
+    assert [label for label in labels if labels.count(label) > 1] == []
+
+
+def test_table_19_names_the_rows_of_table_5b_alike() -> None:
+    assert read_table_layout("5b").cell_names().items() <= read_table_layout("19").cell_names().items()
