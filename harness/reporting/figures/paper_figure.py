@@ -120,7 +120,7 @@ def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
     is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported"])
     is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
-        "Collapsed in at least one seed": ours["collapsed"] > 0,
+        "The projections collapsed in at least one seed": ours["collapsed"] > 0,
         "Diverged in at least one seed": ours["diverged"] > 0,
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),

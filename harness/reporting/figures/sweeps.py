@@ -22,7 +22,7 @@ from harness.reporting.figures.colours import GREY, choose_colour
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, fit_label, make_figure
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
 from harness.reporting.figures.plotter import MARKERS
-from harness.reporting.formats.text_table import SIGNS, format_our_number
+from harness.reporting.formats.text_table import SIGN_MEANINGS, SIGNS, format_our_number
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
@@ -59,7 +59,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
         picture = draw_main_effects(layout, varied, baselines)
         notes.append("Small points are single configurations; large points are means over the other settings.")
     signs = "".join(scored["signs"])
-    notes += [f"{sign} {mark} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
+    notes += [f"{sign} {SIGN_MEANINGS[mark]} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
     if layout.custom_caption:
         notes.insert(0, table.description)
     return Drawing(

@@ -16,7 +16,7 @@ from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 
 MISPRINTS_HEADING = "Inconsistencies within the paper"
 MEANINGS = {
-    "collapsed": "Collapsed",
+    "collapsed": "The projections collapsed",
     "diverged": "Diverged (counted as chance level for accuracies, and excluded from other means)",
     "not_finite": "NaN or infinite (counted as a failed seed)",
     "trivial": "No better than a prediction that ignores the image",

@@ -21,6 +21,7 @@ from harness.specs.metrics import is_test_metric
 
 MISSING_TEXT = "--"
 SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the details
+SIGN_MEANINGS = {"collapsed": "the projections collapsed", "diverged": "diverged"}
 DIFFERENT_SIGN = "≠"
 QUOTED_SIGN = "*"
 # the sign of the exponent is required, because a run key or a commit may look like 12e45
@@ -441,9 +442,11 @@ def _explain_signs(table: Table) -> Iterator[str]:
         signed = [number for number in numbers if name in select_signed_marks(number)]
         if not signed:
             continue
-        line = f"{sign} {name}"
+        line = f"{sign} {SIGN_MEANINGS[name]}"
         if any(number.marks[name] < number.seeds_known for number in signed):
             line += " (k/n: in k of n seeds)"
+        if name == "collapsed":
+            line += "; the encoder before the projector may still score well"
         if name == "diverged":
             line += "; accuracy is counted as chance level"
         yield f"{line}."
