@@ -9,6 +9,7 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from decimal import Decimal
 from functools import cache, cached_property
 from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
@@ -198,7 +199,7 @@ class Verdict:
 
     @property
     def detail(self) -> str:
-        return f"{self.difference:+.2f}, {INTERVAL_NAME} {self.low:+.2f} to {self.high:+.2f}"
+        return f"{self.difference:+.1f}, {INTERVAL_NAME} {self.low:+.1f} to {self.high:+.1f}"
 
 
 def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
@@ -334,14 +335,13 @@ class Difference:
         return self.sign != 0 and not (self.obstacle or self.is_one_run)
 
     def format_value(self, value: float) -> str:
-        """Format a difference with its sign; two decimals tell whether an interval in points includes zero."""
-        return f"{value:+.2f}" if get_metric(self.number.metric).unit == "percent" else f"{value:+#.2g}"
+        """Format a difference with its sign, and with as many decimals as the table gives our score."""
+        return _format_like_score(value, self.number.ours or 0.0, self.number.metric)
 
     def format_paper(self) -> str:
-        if self.paper is None:
+        if self.paper is None or self.number.paper is None:
             return ""
-        metric = get_metric(self.number.metric)
-        return f"{self.paper:+.{metric.digits}f}" if metric.unit == "percent" else self.format_value(self.paper)
+        return _format_like_score(self.paper, self.number.paper.mean, self.number.metric)
 
     def format_interval(self, separator: str = " to ") -> str:
         return separator.join(map(self.format_value, self.interval or ()))
@@ -382,6 +382,12 @@ class Difference:
         if self.paper is not None:
             line += f". The paper reports {self.format_paper()}" + (f" on {paper_dataset}" if paper_dataset else "")
         return f"{line}."
+
+
+def _format_like_score(difference: float, score: float, metric: str) -> str:
+    """Round a difference like a score. Zero keeps its sign, which tells whether an interval includes zero."""
+    last_digit = int(Decimal(get_metric(metric).format_value(score)).as_tuple().exponent)
+    return f"{difference:+.{max(0, -last_digit)}f}"
 
 
 def qualify_verdict(words: str, is_one_run: bool, is_toy: bool) -> str:

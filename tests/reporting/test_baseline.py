@@ -69,9 +69,9 @@ def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None
 
 def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
     low, high = stats.ttest_rel(BYOL[:3], SIMCLR[:3]).confidence_interval()
-    entry = f"**+3.07 [{low:+.2f}, {high:+.2f}]**"
+    entry = f"**+3.1 [{low:+.1f}, {high:+.1f}]**"
     assert entry in render_markdown(build(differences=True))
-    assert "+3.07" not in render_markdown(build())
+    assert entry not in render_markdown(build())
 
 
 @pytest.mark.parametrize(

@@ -16,11 +16,12 @@ from hypothesis import strategies as st
 from scipy import stats
 
 from harness.config.expansion.expand import expand_table
-from harness.reporting.formats.text_table import format_our_number
+from harness.reporting.formats.text_table import format_difference, format_our_number
 from harness.reporting.frame import COLUMNS, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout
 from harness.reporting.statistics import (
     CellNumber,
+    Difference,
     estimate_paper_spread,
     judge_number,
     paired_interval,
@@ -281,3 +282,19 @@ def test_paired_intervals_cover_as_they_say(seeds: int) -> None:
     low, high = np.array([paired_interval(row) for row in (first - second).tolist()]).T
     np.testing.assert_allclose((low, high), stats.ttest_rel(first, second, axis=1).confidence_interval(0.95))
     assert np.mean((low < 1) & (high > 1)) == pytest.approx(0.95, abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("metric", "score", "baseline", "printed"),
+    [
+        (TOP1, 96.33, 97.4, "-1.1"),
+        (TOP1, 72.5, 72.53, "-0.0"),
+        ("pretrain.loss", 0.541, 0.4, "+0.141"),
+        ("pretrain.loss", 12.34, 12.0, "+0.3"),
+    ],
+)
+def test_a_difference_has_the_decimals_of_its_score(metric: str, score: float, baseline: float, printed: str) -> None:
+    ours = CellNumber("a", metric, "complete", ours=score, paper=PaperNumber(mean=score))
+    theirs = CellNumber("b", metric, "complete", ours=baseline, paper=PaperNumber(mean=baseline))
+    difference = Difference(ours, theirs)
+    assert (format_difference(difference), difference.format_paper()) == (printed, printed)

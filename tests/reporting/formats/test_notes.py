@@ -112,14 +112,14 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
     count, different, undecided = notes_on_verdicts(made)
     assert mentions(count, 1, 3)
     assert (named_cells(made, different), named_cells(made, undecided)) == ({"simclr"}, {"pred_ema_beta1"})
-    assert mentions(different, "-9.30", "-9.80", "-8.80")
-    assert mentions(undecided, "-2.00")
+    assert mentions(different, "-9.3", "-9.8", "-8.8")
+    assert mentions(undecided, "-2.0")
     assert not {count, different, undecided} & set(note_lines(table("laptop", told)))
 
 
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
     _, different, assumption = notes_on_verdicts(table(results={"byol": ("70.0",)}, seeds=1))
-    assert mentions(different, "BYOL", "-2.50", "-3.97", "-1.03")
+    assert mentions(different, "BYOL", "-2.5", "-4.0", "-1.0")
     assert mentions(assumption, MAX_HIDDEN_HALF_RANGE)
     assert assumption not in note_lines(table())
 
