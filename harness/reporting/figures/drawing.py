@@ -20,10 +20,10 @@ from harness.core.files import write_atomically
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
 from harness.reporting.formats.latex import (
     BIBLIOGRAPHY_FILE,
-    CITE_MACROS,
     cite_source,
     escape_latex,
     read_bibliography,
+    render_float_notes,
     restore_raw_latex,
 )
 
@@ -165,22 +165,18 @@ def render_float(drawing: Drawing) -> str:
     kind = "figure*" if width_in > COLUMN_WIDTH_IN else "figure"
     widest = f"{MAX_MAGNIFICATION * width_in:.2f}in"
     notes = [escape_latex(note) for note in drawing.notes]
+    if drawing.source:
+        notes.append(cite_source(drawing.source))
     lines = [
         r"% A float for one or two columns; \input it where it belongs. It needs \usepackage{graphicx,amssymb}.",
         rf"\begin{{{kind}}}[tbp]\centering",
-    ]
-    if drawing.source:
-        lines.append(CITE_MACROS.read_text(encoding="ascii").rstrip())
-        notes.append(cite_source(drawing.source))
-    lines += [
         r"\edef\harnessfolder{\ifdefined\CurrentFilePath\ifx\CurrentFilePath\empty\else\CurrentFilePath/\fi\fi}%",
         rf"\includegraphics[width=\ifdim\linewidth>{widest} {widest}\else\linewidth\fi]"
         rf"{{\harnessfolder {drawing.name}.pdf}}",
         rf"\caption{{{escape_latex(drawing.caption)}}}\label{{fig:{drawing.figure}}}",
+        *render_float_notes(notes, r"\linewidth"),
+        rf"\end{{{kind}}}",
     ]
-    if notes:
-        lines.append(rf"\smallskip\parbox{{\linewidth}}{{\footnotesize\raggedright {' '.join(notes)}}}")
-    lines.append(rf"\end{{{kind}}}")
     return restore_raw_latex("\n".join(lines) + "\n", drawing.raw_latex)
 
 

@@ -36,6 +36,7 @@ BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a p
 CITE_MACROS = Path(__file__).parents[1] / "templates" / "cite.tex"
 NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
 KEY_PREFIX = "harness:"
+NO_NOTES = "\\harnessnonotes"  # an author defines this macro to leave out the notes below tables and figures
 PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows is split
 HEADING_LINE = 11  # characters; a longer heading is broken into lines, unless its column is as wide
 
@@ -47,7 +48,8 @@ def render_latex(table: Table) -> str:
     label = f"tab:{table.layout.table}-ours" if table.in_papers_shape else f"tab:{table.layout.table}"
     environment = "table*" if table.shape.wide else "table"
     lines = [
-        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox only shrinks tables that are wider than the text."
+        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox only shrinks tables that are wider than the text.",
+        "\\ifdefined\\harnesstable\\else\\newsavebox{\\harnesstable}\\fi%",
     ]
     for first in range(0, length, PAGE_ROWS):
         lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
@@ -56,10 +58,12 @@ def render_latex(table: Table) -> str:
         else:
             lines.append(f"  Table~\\ref{{{label}}}, continued.\\par")
         lines.append("  \\footnotesize\\setlength{\\tabcolsep}{4pt}\\smallskip")
-        lines.append("  \\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%")
+        lines.append(
+            "  \\sbox{\\harnesstable}{\\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%"
+        )
         lines += [f"  {line}" for line in _render_tabular(_cut_page(labels, first), _cut_page(numbers, first))]
-        lines[-1] += "}"
-        lines.append("  \\par\\medskip")
+        lines[-1] += "}}"
+        lines.append("  \\usebox{\\harnesstable}\\par")
         if first + PAGE_ROWS >= length:
             lines += [f"  {line}" for line in _render_legend(table)]
         lines.append(f"\\end{{{environment}}}%")
@@ -163,15 +167,28 @@ def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
 def _render_legend(table: Table) -> list[str]:
     layout = table.layout
     # no line break between a symbol and its meaning
-    lines = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend_lines(table)]
+    notes = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend_lines(table)]
     if layout.source:
-        lines.append(cite_source(layout.source))
+        notes.append(cite_source(layout.source))
     if layout.citations:
         cited = [escape_latex(label) + cite_works(keys, layout.title) for label, keys in layout.citations.items()]
-        lines.append(f"Sources: {'; '.join(cited)}.")
-    if layout.source or layout.citations:
-        lines = [*CITE_MACROS.read_text(encoding="ascii").splitlines(), *lines]
-    return lines
+        notes.append(f"Sources: {'; '.join(cited)}.")
+    return render_float_notes(notes, "\\wd\\harnesstable")
+
+
+def render_float_notes(notes: Sequence[str], width: str) -> list[str]:
+    """Return the lines that set notes, which are in LaTeX, flush left below a table or figure, one per line."""
+    if not notes:
+        return []
+    has_citations = any("\\harnesscite" in note for note in notes)
+    return [
+        *(CITE_MACROS.read_text(encoding="ascii").splitlines() if has_citations else ()),
+        f"% To leave out the notes, write \\def{NO_NOTES}{{}} in your paper.",
+        f"\\ifdefined{NO_NOTES}\\else\\smallskip",
+        f"\\begin{{minipage}}{{{width}}}\\footnotesize\\raggedright\\leftskip=1em \\parindent=-1em",
+        *(f"  {note}\\par" for note in notes),
+        "\\end{minipage}\\fi",
+    ]
 
 
 def render_number_macros(table: Table) -> str:

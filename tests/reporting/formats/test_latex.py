@@ -26,6 +26,9 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except
 
 Build = Callable[..., Table]
+POINT = 2**16  # in the unit of pdflatex's positions
+TEXT_LEFT = 134.27  # in points, for the class `article`
+TEXT_WIDTH = 345
 SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § Δ ≈ ≠ ² ✓ 1e-06'
 
 
@@ -223,3 +226,32 @@ def test_any_source_may_be_named_but_an_unknown_citation_is_refused(table: Build
     assert source in render_latex(replace(made, layout=replace(made.layout, source=source)))
     with raises_naming(ConfigError, "5b", "doe2031", "references.bib"):
         render_latex(replace(made, layout=replace(made.layout, citations={"SimCLR": ("doe2031",)})))
+
+
+def typeset_notes(table: Table, folder: Path, preamble: str = "") -> str:
+    """Return the log of a paper with this table, in which two notes record where they begin and how wide they are."""
+    probe = r"\leavevmode\pdfsavepos\write-1{NOTE AT \the\pdflastxpos}\typeout{NOTE WIDTH \the\hsize}"
+    notes = (f"{probe}Short.", f"{probe}A longer note.")
+    write_table(replace(table, layout=replace(table.layout, legend=notes, raw_latex=notes)), folder)
+    measure = r"\let\oldrule\toprule\def\toprule{\noalign{\pdfsavepos\write-1{TABLE AT \the\pdflastxpos}}\oldrule}"
+    return compile_paper(folder, measure + preamble + r"\input{table5b}").log
+
+
+@pytest.mark.browser
+@needs_pdflatex
+def test_each_note_begins_at_the_left_edge_of_the_table_and_has_its_width(table: Build, tmp_path: Path) -> None:
+    log = typeset_notes(table(), tmp_path)
+    (edge,) = map(int, re.findall(r"TABLE AT (\d+)", log))
+    assert list(map(int, re.findall(r"NOTE AT (\d+)", log))) == pytest.approx([edge, edge], abs=POINT)
+    (width,) = set(re.findall(r"NOTE WIDTH ([\d.]+)pt", log))
+    margin = (TEXT_WIDTH - float(width)) / 2  # the table is centred
+    assert edge / POINT == pytest.approx(TEXT_LEFT + margin, abs=1)
+    assert margin > 10
+
+
+@pytest.mark.browser
+@needs_pdflatex
+def test_an_author_can_leave_out_the_notes_without_editing_the_table(table: Build, tmp_path: Path) -> None:
+    log = typeset_notes(table(), tmp_path, r"\def\harnessnonotes{}")
+    assert "TABLE AT" in log
+    assert "NOTE" not in log
