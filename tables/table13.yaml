@@ -34,7 +34,7 @@ paper:
   byol_imagenet_sun397: {transfer.top1: {mean: 62.6}}
   byol_imagenet_cars: {transfer.top1: {mean: 67.2}}
   byol_imagenet_aircraft: {transfer.mean_per_class: {mean: 60.6}}
-  byol_imagenet_dtd: {transfer.top1: {mean: 76.5}}
+  byol_imagenet_dtd: {transfer.top1: {mean: 76.5, across_tables: [75.5, 76.5]}}
   byol_imagenet_pets: {transfer.mean_per_class: {mean: 90.4}}
   byol_imagenet_caltech101: {transfer.mean_per_class: {mean: 94.3}}
   byol_imagenet_flowers: {transfer.mean_per_class: {mean: 96.1}}

@@ -25,7 +25,7 @@ paper:
   simclr: {linear_imagenet.top1: {mean: 69.4}}
   nopred_sg_beta1: {linear_imagenet.top1: {mean: 69.2}}
   pred_online_beta1: {linear_imagenet.top1: {mean: 69.0}}
-  pred_sg_beta0: {linear_imagenet.top1: {mean: 5.5}}
+  pred_sg_beta0: {linear_imagenet.top1: {mean: 5.5, across_tables: [0.3, 3.2, 5.5]}}
   pred_online_beta0: {linear_imagenet.top1: {mean: 0.3}}
   nopred_ema_beta0: {linear_imagenet.top1: {mean: 0.2}}
   nopred_sg_beta0: {linear_imagenet.top1: {mean: 0.1}}

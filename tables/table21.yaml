@@ -13,8 +13,8 @@ rows:
   - {cell: byol, label: Baseline (moving average)}
 paper:
   lambda_0.0: {linear_imagenet.top1: {mean: 0.01}}
-  lambda_1.0: {linear_imagenet.top1: {mean: 5.5}}
-  lambda_2.0: {linear_imagenet.top1: {mean: 62.8, half_range: 1.5}}
+  lambda_1.0: {linear_imagenet.top1: {mean: 5.5, across_tables: [0.3, 3.2, 5.5]}}
+  lambda_2.0: {linear_imagenet.top1: {mean: 62.8, half_range: 1.5, across_tables: [60.8, 62.8]}}
   lambda_10.0: {linear_imagenet.top1: {mean: 66.6}}
   lambda_20.0: {linear_imagenet.top1: {mean: 66.3, half_range: 0.3}}
   byol: {linear_imagenet.top1: {mean: 72.5}}

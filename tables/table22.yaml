@@ -18,9 +18,9 @@ rows:
   - {cells: "mu_5.0_lambda_{group}", projector: 5}
   - {cells: "mu_10.0_lambda_{group}", projector: 10}
 paper:
-  mu_1.0_lambda_1.0: {linear_imagenet.top1: {mean: 3.2, half_range: 2.9}}
+  mu_1.0_lambda_1.0: {linear_imagenet.top1: {mean: 3.2, half_range: 2.9, across_tables: [0.3, 3.2, 5.5]}}
   mu_1.0_lambda_1.5: {linear_imagenet.top1: {mean: 25.7, half_range: 6.6}}
-  mu_1.0_lambda_2.0: {linear_imagenet.top1: {mean: 60.8, half_range: 2.9}}
+  mu_1.0_lambda_2.0: {linear_imagenet.top1: {mean: 60.8, half_range: 2.9, across_tables: [60.8, 62.8]}}
   mu_1.0_lambda_5.0: {linear_imagenet.top1: {mean: 66.7, half_range: 0.4}}
   mu_1.0_lambda_10.0: {linear_imagenet.top1: {mean: 66.9}}
   mu_1.5_lambda_1.0: {linear_imagenet.top1: {mean: 1.4, half_range: 2.0}}

@@ -44,7 +44,7 @@ paper:
   linear_byol_cars: {transfer.top1: {mean: 67.8}}
   linear_byol_aircraft: {transfer.mean_per_class: {mean: 60.6}}
   linear_byol_voc2007: {transfer.map11: {mean: 82.5}}
-  linear_byol_dtd: {transfer.top1: {mean: 75.5}}
+  linear_byol_dtd: {transfer.top1: {mean: 75.5, across_tables: [75.5, 76.5]}}
   linear_byol_pets: {transfer.mean_per_class: {mean: 90.4}}
   linear_byol_caltech101: {transfer.mean_per_class: {mean: 94.2}}
   linear_byol_flowers: {transfer.mean_per_class: {mean: 96.1}}

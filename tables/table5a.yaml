@@ -15,7 +15,7 @@ paper:
   tau_0.999: {linear_imagenet.top1: {mean: 69.8}}
   tau_0.99: {linear_imagenet.top1: {mean: 72.5}}
   tau_0.9: {linear_imagenet.top1: {mean: 68.4}}
-  stop_gradient: {linear_imagenet.top1: {mean: 0.3}}
+  stop_gradient: {linear_imagenet.top1: {mean: 0.3, across_tables: [0.3, 3.2, 5.5]}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 5, Table 5(a); means of three seeds
 doubts:
   - The result with a stop gradient (τ = 0) is 0.3 in this table, but 5.5 in Tables 19 and 21, and 3.2 ± 2.9 in Table

@@ -127,6 +127,13 @@ class CellNumber:
         return judge_number(self.values.values(), self.paper)
 
     @property
+    def published_range(self) -> str:
+        """Return the range against which this number is judged if the paper's tables disagree, and otherwise ""."""
+        if self.paper is None or not self.paper.across_tables:
+            return ""
+        return f"{min(self.paper.across_tables):g} to {max(self.paper.across_tables):g}"
+
+    @property
     def differs(self) -> bool:
         return self.verdict is not None and self.verdict.name == "different"
 
@@ -184,18 +191,27 @@ def _combine_states(states: set[str]) -> NumberStatus:
 
 @dataclass(frozen=True)
 class Verdict:
-    """The difference in points between two numbers that should be equal, with its confidence interval."""
+    """The difference in points between two numbers that should be equal, with its confidence interval.
+
+    Attributes:
+        expected: the smallest and largest difference of a perfect reproduction. Both are zero unless the paper prints
+            several numbers for the run.
+
+    """
 
     difference: float
     low: float
     high: float
+    expected: tuple[float, float] = (0.0, 0.0)
 
     @property
     def name(self) -> VerdictName:
-        """Return `close` within the margin; beyond it, `different` unless the interval includes zero."""
-        if abs(round(self.difference, 2)) <= MARGIN_POINTS:
+        """Return `close` within the margin; beyond it, `different` unless the interval reaches what is expected."""
+        smallest, largest = self.expected
+        distance = max(smallest - self.difference, self.difference - largest)
+        if round(distance, 2) <= MARGIN_POINTS:
             return "close"
-        return "different" if self.low > 0 or self.high < 0 else "inconclusive"
+        return "different" if self.low > largest or self.high < smallest else "inconclusive"
 
     @property
     def detail(self) -> str:
@@ -212,7 +228,8 @@ def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
     difference = mean(ours) - paper.mean
     error = pooled * math.sqrt(1 / seeds + 1 / PAPER_SEEDS)
     low, high = _t_interval(difference, error, freedom)
-    return Verdict(difference, low, high)
+    published = paper.across_tables or (paper.mean,)
+    return Verdict(difference, low, high, expected=(min(published) - paper.mean, max(published) - paper.mean))
 
 
 def estimate_paper_spread(paper: PaperNumber) -> float:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
@@ -11,12 +13,15 @@ import pytest
 
 from harness.config.expansion.expand import expand_table
 from harness.config.experiment.definition import table_ids
+from harness.reporting.formats.csv_files import render_details
+from harness.reporting.formats.notes import note_sections
 from harness.reporting.formats.text_table import format_our_number
-from harness.reporting.statistics import CellNumber
-from harness.reporting.table import Table, build_table
+from harness.reporting.statistics import MARGIN_POINTS, CellNumber
+from harness.reporting.table import build_table
 from harness.specs.kinds import get_metric
 from tests.reporting.conftest import layout_of
 from tests.support.memory_store import MemoryStore, make_record
+from tests.support.messages import mentions
 
 pytestmark = pytest.mark.slow
 SEED_NOISE = 0.15
@@ -24,9 +29,10 @@ COLLAPSED_BELOW = 6  # the papers print no diagnostics, so collapse is inferred 
 
 
 @pytest.fixture(scope="module")
-def published(example_table: Callable[..., Table]) -> list[CellNumber]:
+def published() -> list[CellNumber]:
     """Return all numbers that the papers print, with the seeds that our tables plan for them."""
-    return [number for name in table_ids() for number in example_table(name, "none").numbers.values() if number.paper]
+    tables = [build_table(layout_of(name), expand_table(name, "imagenet"), MemoryStore()) for name in table_ids()]
+    return [number for table in tables for number in table.numbers.values() if number.paper]
 
 
 def reproduce(number: CellNumber, draw: Random, noise: float = SEED_NOISE, error: float = 0.0) -> CellNumber:
@@ -50,6 +56,15 @@ def list_percentages(published: list[CellNumber]) -> list[CellNumber]:
     return [number for number in published if number.seeds_required and get_metric(number.metric).unit == "percent"]
 
 
+def collect_printed_numbers(numbers: list[CellNumber]) -> dict[tuple[str, str], list[float]]:
+    """Return what the papers print for each run and metric, in all tables that share the run."""
+    printed = defaultdict[tuple[str, str], list[float]](list)
+    for number in numbers:
+        assert number.paper
+        printed[number.run_keys[0], number.metric].append(number.paper.mean)
+    return printed
+
+
 def test_at_most_5_percent_of_numbers_are_marked(published: list[CellNumber]) -> None:
     draw = Random(0)
     numbers = list_percentages(published)
@@ -65,29 +80,49 @@ def test_at_most_5_percent_of_numbers_are_marked(published: list[CellNumber]) ->
 
 @pytest.mark.parametrize("error", [-2, 2])
 def test_an_error_of_two_points_is_marked(published: list[CellNumber], error: float) -> None:
-    """Check every cell of three seeds; one may be missed only if the paper's own seeds span about two points."""
+    """Check every cell of three seeds; one may be missed only if the paper's seeds or tables disagree."""
     draw = Random(0)
     numbers = [number for number in list_percentages(published) if number.seeds_required == 3]
     missed = [number.paper for number in numbers if not is_marked(reproduce(number, draw, error=error))]
     print(f"error of {error}: {len(numbers) - len(missed)} of {len(numbers)} marked")
     assert len(missed) < 0.15 * len(numbers)
-    assert all(paper and paper.half_range and paper.half_range > 0.9 for paper in missed)
+    assert all(paper and (paper.across_tables or (paper.half_range or 0) > 0.9) for paper in missed)
 
 
-@pytest.mark.soak
-def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> None:
-    """Give each run the first number that the papers print for it, and read the tables that it shares with others."""
+@pytest.mark.parametrize("choose", [min, max])
+def test_a_perfect_reproduction_is_nowhere_different(
+    published: list[CellNumber], choose: Callable[[list[float]], float]
+) -> None:
+    """Give each run the lowest or highest number that any table prints for it, and judge it in every table."""
+    numbers = list_percentages(published)
+    printed = collect_printed_numbers(numbers)
+    marked = []
+    for number in numbers:
+        result = choose(printed[number.run_keys[0], number.metric])
+        values = dict.fromkeys(range(number.seeds_required), result)
+        if is_marked(replace(number, ours=result, values=values, status="complete")):
+            marked.append(number.cell)
+    assert marked == []
+
+
+def test_a_published_range_holds_only_numbers_of_the_same_run(published: list[CellNumber]) -> None:
+    """Check the ranges of the layouts, which are written by hand because finding shared runs takes seconds."""
+    numbers = list_percentages(published)
+    printed = collect_printed_numbers(numbers)
+    for number in numbers:
+        assert number.paper
+        means = sorted(set(printed[number.run_keys[0], number.metric]))
+        disagree = round(means[-1] - means[0], 2) >= MARGIN_POINTS
+        assert list(number.paper.across_tables) == (means if disagree else []), number.cell
+
+
+def test_the_notes_and_the_csv_file_state_the_published_range() -> None:
+    table_spec = expand_table("19", "imagenet", cell="pred_sg_beta0")
     store = MemoryStore()
-    marked = set()
-    for name in table_ids():
-        layout = layout_of(name)
-        table_spec = expand_table(name, "imagenet")
-        for cell_seed in table_spec.cell_seeds:
-            key = cell_seed.evaluation_key
-            results = {metric: one.mean for metric, one in layout.paper.get(cell_seed.cell, {}).items()}
-            if key in store.records:
-                results |= store.records[key].results
-            store.records[key] = make_record(key, "done", results)
-        table = build_table(layout, table_spec, store)
-        marked |= {(name, number.cell) for number in table.numbers.values() if is_marked(number)}
-    assert marked == {("19", "pred_sg_beta0"), ("21", "lambda_1.0")}, "0.3 in Table 5a is 5.5 in these two"
+    for key in (cell_seed.evaluation_key for cell_seed in table_spec.cell_seeds):
+        store.records[key] = make_record(key, "done", {"linear_imagenet.top1": 1.0})
+    table = build_table(layout_of("19"), table_spec, store)
+    (row,) = csv.DictReader(render_details(table).splitlines())
+    assert mentions(row["verdict"], "close", 0.3, 5.5)
+    ranges = [note for notes in note_sections(table).values() for note in notes if mentions(note, 0.3, 5.5)]
+    assert set(ranges) - set(table.layout.doubts)

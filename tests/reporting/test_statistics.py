@@ -248,6 +248,23 @@ def test_a_different_number_is_beyond_a_point_and_the_noise(
     assert judge_number(ours, PaperNumber(mean=64.4, half_range=half_range)).name == name
 
 
+@pytest.mark.parametrize(
+    ("ours", "name"),
+    [
+        ([58.9] * 3, "different"),
+        ([59.0] * 3, "close"),
+        ([62.0] * 3, "close"),
+        ([66.0] * 3, "close"),
+        ([66.1] * 3, "different"),
+        ([65.5, 67.0, 68.5], "inconclusive"),
+        ([56.5, 58.0, 59.5], "inconclusive"),
+    ],
+)
+@pytest.mark.parametrize("printed", [60.0, 65.0])
+def test_a_published_range_gives_the_same_verdict_in_every_table(printed: float, ours: list[float], name: str) -> None:
+    assert judge_number(ours, PaperNumber(mean=printed, across_tables=(60.0, 65.0))).name == name
+
+
 @pytest.mark.parametrize(("signs", "name"), [((1, 1, -1), "inconclusive"), ((-1, -1, -1), "different")])
 def test_huge_results_get_a_verdict(signs: tuple[int, ...], name: str) -> None:
     """Check that results whose sum or spread is too large for a float do not end the report."""

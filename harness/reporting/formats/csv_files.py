@@ -118,6 +118,8 @@ def _list_details(table: Table, number: CellNumber) -> Fields:
         fields["delta"] = None if number.is_toy else number.delta
     if verdict := number.verdict:
         fields["verdict"] = verdict.name
+        if number.published_range:
+            fields["verdict"] = f"{verdict.name} (published range {number.published_range})"
         fields["delta_low"] = round(verdict.low, 3)
         fields["delta_high"] = round(verdict.high, 3)
     if difference := table.differences.get((cell, number.metric)):

@@ -325,5 +325,8 @@ def _describe_verdicts(table: Table) -> Iterator[str]:
         listed = [f"{names[place]} ({verdict.detail})" for place, verdict in verdicts.items() if verdict.name == kind]
         if listed:
             yield f"{title}: {'; '.join(listed)}."
+    for place in verdicts:
+        if published := table.numbers[place].published_range:
+            yield f"Judged against the range of the paper's tables for the same run, {published}: {names[place]}."
     if any(table.numbers[place].seeds == 1 for place in verdicts):
         yield f"Single runs are assumed to vary as much as the paper's (± {MAX_HIDDEN_HALF_RANGE} if not reported)."

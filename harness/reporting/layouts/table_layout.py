@@ -33,10 +33,13 @@ class PaperNumber:
 
     `half_range` is half the difference between the highest and lowest result of three seeds. The paper prints
     `half_range` only if it is above 0.25. A number is `uncertain` if we may have misread it.
+
+    If the paper's tables disagree about this run by a point or more, `across_tables` lists their different numbers.
     """
 
     mean: float
     half_range: float | None = None
+    across_tables: tuple[float, ...] = ()
     uncertain: bool = False
 
 
