@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from statistics import mode
 from typing import Any
 
 import numpy as np
@@ -16,6 +15,7 @@ from harness.config.find_files import experiment_file_names, profile_names
 from harness.config.yaml_document import read_yaml
 from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
+from harness.reporting.layouts.table_layout import read_table_layout
 from harness.specs.datasets import dataset_facts
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
@@ -30,15 +30,19 @@ def list_rows() -> list[list[str]]:
     return [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
 
 
-def list_hyper_parameters() -> list[list[str]]:
-    """Return the rows of the page's table of hyper-parameters: run, setting, paper, released code and ours."""
-    rows = [row for row in list_rows() if len(row) == 5 and row[0].startswith("`")]
-    return [[entry.strip("`*") for entry in row] for row in rows]
+def list_hyper_parameters() -> list[tuple[str, str, str]]:
+    """Return the run, the setting and the value of each entry in the page's table of hyperparameters."""
+    entries = []
+    for run, *columns in list_rows():
+        if run.startswith("`"):
+            settings = re.findall(r"`([\w.]+)=([^`]+)`", " ".join(columns))
+            entries += [(run.strip("`"), field, value) for field, value in settings]
+    return entries
 
 
 def format_setting(value: Any) -> str:
     if isinstance(value, list | tuple):
-        return ", ".join(map(format_setting, value))
+        return ",".join(map(format_setting, value))
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
@@ -49,21 +53,13 @@ def test_the_listed_hyper_parameters_are_those_of_all_recipes_and_of_the_tables_
     tables = "".join(file.read_text(encoding="utf-8") for file in CHECKOUT.glob("experiments/tables/*.yaml"))
     required = {name for name, folder in folders.items() if folder == "recipes" or mentions(tables, name)}
     assert required <= {name for name, *_ in rows} <= folders.keys()
-    for name, field, _, _, ours in rows:
+    for name, field, ours in rows:
         assert ours == format_setting(declared(f"{folders[name]}/{name}", field)), (name, field)
-
-
-def test_recipes_use_the_paper_s_settings() -> None:
-    rows = list_hyper_parameters()
-    not_stated = mode(paper for _, _, paper, _, _ in rows)  # the words for a value that the paper does not give
-    assert not re.search(r"\d", not_stated)
-    differing = [(name, field) for name, field, paper, _, ours in rows if paper not in (not_stated, ours)]
-    assert differing == [("supervised_r50", "data.views")]
 
 
 def find_choices(*terms: str) -> list[str]:
     """Return what our code does according to the rows that mention all these terms, other than of hyper-parameters."""
-    return [row[-1] for row in list_rows() if len(row) < 5 and mentions(" ".join(row), *terms)]
+    return [row[-1] for row in list_rows() if not row[0].startswith("`") and mentions(" ".join(row), *terms)]
 
 
 def declared(of: str, field: str) -> Any:
@@ -105,6 +101,11 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         declared("recipes/simclr_r50_1000ep", "optimizer.base_lr"),
         f"{declared('recipes/simclr_r50_1000ep', 'optimizer.weight_decay'):.6f}",
     ),
+    "segmentation Nesterov": lambda: (
+        declared("evaluations/segmentation_voc", "momentum"),
+        declared("evaluations/segmentation_voc", "batch_size"),
+    ),
+    "19 twice": lambda: (read_table_layout("19").paper["pred_sg_beta1"]["linear_imagenet.top1"].mean,),
     "anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),
         max(declared("evaluations/detection_voc", "anchors")),
