@@ -217,7 +217,7 @@ bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
-	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
+	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* supporting/table5b.* figurecollapse.svg figurecollapse.csv) docs/results
 	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --test chosen --profile cpu-evening --from docs/results/cpu-evening.json.gz
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@.venv/bin/python -m tools.site.picture

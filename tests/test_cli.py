@@ -199,17 +199,15 @@ def test_explain_and_report_before_the_first_run(
     assert main(["report", "5b"]) == 0
     assert re.search(r"^-- \w", capsys.readouterr().out, re.MULTILINE), "the legend must explain the empty cells"
     built = checkout / "tables" / "built" / "laptop"
-    assert sorted(path.name for path in built.iterdir()) == [
+    assert {path.name for path in built.iterdir()} == {"table5b.csv", "table5b.md", "table5b.tex", "supporting"}
+    assert sorted(path.name for path in (built / "supporting").iterdir()) == [
         "harness.bib",
-        "table5b.csv",
         "table5b.details.csv",
-        "table5b.md",
         "table5b.notes.md",
         "table5b.numbers.tex",
         "table5b.ours.csv",
         "table5b.ours.md",
         "table5b.ours.tex",
-        "table5b.tex",
     ]
     assert not (tmp_path / "home" / "runs").exists()
 

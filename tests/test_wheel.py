@@ -117,7 +117,7 @@ def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, 
     built = Path("tables/built/laptop-from-laptop/table5b.md")
     reported = output("report", "5b", "--from", "laptop.json.gz")
     assert "**Table 5b.**" in reported
-    assert mentions(reported, built.with_suffix(".notes.md"))
+    assert mentions(reported, built.parent / "supporting" / "table5b.notes.md")
     assert (tmp_path / built).exists()
     assert files(installed) == before
 
@@ -145,7 +145,7 @@ def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> Non
     short = ["--set", "schedule.epochs=3", "--set", "evaluate.epochs=2"]
     execute("venv/bin/harness", "sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", *short, "--name", "a")
     folder = tmp_path / ".harness" / "experiments" / "a" / "laptop"
-    rows = csv.DictReader((folder / "a.details.csv").read_text().splitlines())
+    rows = csv.DictReader((folder / "supporting" / "a.details.csv").read_text().splitlines())
     assert [row["status"] for row in rows if row["cell"] == "tau_base0.9"] == ["complete", "complete"]
     assert {Path("index.html"), Path("a.svg")} < files(folder)
     shutil.rmtree(tmp_path / "venv")  # pytest would keep these gigabytes

@@ -23,6 +23,7 @@ from harness.core.files import list_folder
 from harness.core.text import print_notice
 from harness.planning.plan import NeededRun, Plan
 from harness.planning.site import Site
+from harness.reporting.formats.table_files import SUPPORTING_FOLDER
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.study.report import UNSAVED_FOLDER
 from harness.study.search import recall_experiment
@@ -97,7 +98,7 @@ def sync_home(site: Site) -> int:
         if _has_begun(table_spec, results):
             _sync(mlflow, [table_spec], results, site)
             folder = experiment_folder(replace(table_spec.experiment, name=name_owner(name)), profile)
-            send_files([table_spec], list_folder(folder), site)
+            send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
     return mlflow.rows_sent
 
 

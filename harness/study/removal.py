@@ -18,10 +18,11 @@ from harness.core.text import join_words
 from harness.planning.site import Site
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE
+from harness.reporting.formats.table_files import DETAILS_SUFFIX, SUPPORTING_FOLDER
 from harness.specs.base import RunSpec, Spec
 from harness.specs.encoders import find_reference
 from harness.specs.run_key import KEY_LENGTH
-from harness.study.report import UNSAVED_FOLDER, name_table_files, report_folder
+from harness.study.report import UNSAVED_FOLDER, list_report_files, report_folder
 from harness.study.search import recall_experiment
 from harness.study.slurm_job import list_queued_jobs, open_job
 from harness.study.targets import resolve_request
@@ -31,7 +32,6 @@ from harness.tracking.records import Record, RunsFolder, read_spec
 from harness.tracking.report_index import list_foreign_files
 from harness.tracking.run_index import index_file, list_keys, list_profiles_with_runs, list_seeds, read_all_indexes
 
-DETAILS_SUFFIX = ".details.csv"
 _RUN_KEY = re.compile(rf"\b[0-9a-f]{{{KEY_LENGTH}}}\b")
 Owner = tuple[str, str]  # a profile and the name of an experiment
 
@@ -124,11 +124,12 @@ class Usage:
     def _list_reports(self, name: str) -> Iterator[Garbage]:
         folder = self._site.experiments / name
         unsaved = self._site.home / UNSAVED_FOLDER / name
-        files = _name_report_files(name)
         for own in (folder / self._profile, folder / REPORT_FOLDER, unsaved / self._profile):
-            yield from measure_files(own, [*files, "index.html", BIBLIOGRAPHY_FILE], f"the reports of {name}")
+            shared = [own / "index.html", own / SUPPORTING_FOLDER / BIBLIOGRAPHY_FILE]
+            yield from measure_files(own, [*_list_all_reports(own, name), *shared], f"the reports of {name}")
         if name.startswith("table"):
-            yield from measure_files(report_folder(self._profile), files, f"the reports of {name}")
+            built = report_folder(self._profile)
+            yield from measure_files(built, _list_all_reports(built, name), f"the reports of {name}")
         else:
             yield from _list_pdf_files(name, self._profile)
 
@@ -148,10 +149,11 @@ class Usage:
     @cached_property
     def _tables(self) -> dict[str, Path]:
         """Return the file with the run keys of each table that has been written with this profile, by its name."""
-        files = [*report_folder(self._profile).glob(f"*{DETAILS_SUFFIX}")]
+        details = f"{SUPPORTING_FOLDER}/*.{DETAILS_SUFFIX}"
+        files = [*report_folder(self._profile).glob(details)]
         for variant in (self._profile, REPORT_FOLDER):
-            files += self._site.experiments.glob(f"*/{variant}/*{DETAILS_SUFFIX}")
-        return {file.name.removesuffix(DETAILS_SUFFIX): file for file in sorted(files)}
+            files += self._site.experiments.glob(f"*/{variant}/{details}")
+        return {file.name.removesuffix(f".{DETAILS_SUFFIX}"): file for file in sorted(files)}
 
     def _list_recorded(self, owner: Owner) -> set[str]:
         """Return the runs in an experiment's index and in its written table."""
@@ -223,9 +225,9 @@ def _list_pdf_files(name: str, profile: str) -> Iterator[Garbage]:
         yield from measure_files(folder, sorted(files), f"the PDF report of {name}")
 
 
-def _name_report_files(name: str) -> list[str]:
-    """Return the names of all files that a report of an experiment may write; other files are the user's."""
+def _list_all_reports(folder: Path, name: str) -> list[Path]:
+    """Return the paths of all files that a report of an experiment may write; other files are the user's."""
     table, _, change = name.removeprefix("table").partition("-") if name.startswith("table") else ("", "", name)
     figures = [figure.figure for figure in FIGURES.values() if not table or figure.table_ids()[0] == table]
     stems = [name, name + FINAL_SUFFIX, *(f"figure{figure}-{change}" for figure in figures)]
-    return [file for stem in stems for file in name_table_files(stem)]
+    return [file for stem in stems for file in list_report_files(folder, stem)]

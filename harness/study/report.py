@@ -19,7 +19,7 @@ from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
 from harness.reporting.formats.markdown import render_markdown
 from harness.reporting.formats.notes import compare_collapses, describe_origin, list_warnings
-from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, RENDERERS, write_table
+from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, list_table_files, locate_file, write_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.page import Page, write_page
@@ -56,7 +56,7 @@ class Report:
         root = output_root()
         endings: dict[str, list[str]] = {}
         for path in paths:
-            # both the stem and the extension may contain dots, as in resnet50.tv_in1k.numbers.tex
+            # both the stem and the extension may contain dots, as in resnet50.tv_in1k.figure.tex
             stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
             folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
             endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))
@@ -86,12 +86,12 @@ def find_folders(resolved: ResolvedStudy, variant: str) -> dict[str, Path]:
     return folders
 
 
-def name_table_files(stem: str) -> list[str]:
-    """Return the names of all files that a report may write for a table or figure; other files are the user's."""
+def list_report_files(folder: Path, stem: str) -> list[Path]:
+    """Return the paths of all files that a report may write for a table or figure; other files are the user's."""
     from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
 
-    endings = [*RENDERERS, *(f"ours.{ending}" for ending in FORMATS), *IMAGE_FORMATS, "figure.tex", "html"]
-    return [f"{stem}.{ending}" for ending in endings]
+    endings = [*IMAGE_FORMATS, "figure.tex", "html"]
+    return [*list_table_files(folder, stem), *(folder / f"{stem}.{ending}" for ending in endings)]
 
 
 def delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
@@ -99,8 +99,8 @@ def delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path], ke
     for experiment in resolved.request.experiments:
         has_final = experiment.id + FINAL_SUFFIX in resolved.experiments
         if not (experiment.is_packaged or has_final or experiment.id in kept):
-            for file in name_table_files(experiment.name + FINAL_SUFFIX):
-                (folders[experiment.id] / file).unlink(missing_ok=True)
+            for file in list_report_files(folders[experiment.id], experiment.name + FINAL_SUFFIX):
+                file.unlink(missing_ok=True)
 
 
 def build_tables(
@@ -186,15 +186,13 @@ def write_report(
     judgements = judge_findings(judged) if judged else []
     printed = narrow_to_selected_cells(resolved, {name: tables[name] for name in written})
     for name, paths in written.items():
-        advice: list[str] = []
-        if not resolved.experiments[name].is_packaged:
-            advice += _advise_on_scale(tables[name], table_specs[name])
-            paths.extend(_write_custom_page(build_page([name]), folders[name]))
+        is_custom = not resolved.experiments[name].is_packaged
         if name in printed:
+            advice = list(_advise_on_scale(tables[name], table_specs[name])) if is_custom else []
             _add_table(report, printed[name], advice)
-        notes = [path for path in paths if path.name == f"{tables[name].layout.name}.{NOTES_SUFFIX}"]
-        report.add_files("written", [path for path in paths if path not in notes])
-        report.add_files("notes", notes)
+        if is_custom:
+            _add_custom_page(report, build_page([name]), folders[name])
+        _add_table_files(report, paths, folders[name], tables[name].layout.name)
     for files in drawn.values():
         report.add_files("figure", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
@@ -206,6 +204,15 @@ def write_report(
         page = replace(build_page(papers), judgements=tuple(judgements))
         report.add_files("page", [write_page(page, folders[papers[0]], "index")])
     return report
+
+
+def _add_table_files(report: Report, paths: Sequence[Path], folder: Path, name: str) -> None:
+    """Add all files of a table, but print only the notes and, as the last line, the table itself."""
+    notes = locate_file(folder, name, NOTES_SUFFIX)
+    main = [locate_file(folder, name, suffix) for suffix in FORMATS]
+    report.files += [path for path in paths if path not in (notes, *main)]
+    report.add_files("notes", [notes])
+    report.add_files("written", main)
 
 
 def _add_findings(
@@ -275,18 +282,19 @@ def _write_paper_figures(
     return drawn
 
 
-def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
-    """Write the figure and the page of a custom experiment, and yield their files."""
+def _add_custom_page(report: Report, page: Page, folder: Path) -> None:
+    """Write the figure and the page of a custom experiment, and add their files."""
     from harness.reporting.figures import drawing, sweeps  # noqa: PLC0415  # imports matplotlib
 
     (table,) = page.tables
     if picture := sweeps.draw_sweep_figure(table):
         files = drawing.write_drawing(picture, folder)
         page = replace(page, figures=(files, *page.figures))
-        yield from files.paths
+        report.add_files("figure", files.paths)
     else:
         drawing.delete_drawing(table.layout.name, folder, has_table=True)
-    yield write_page(page, folder, "index" if folder.parent.name == table.layout.name else table.layout.name)
+    name = "index" if folder.parent.name == table.layout.name else table.layout.name
+    report.add_files("page", [write_page(page, folder, name)])
 
 
 def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:

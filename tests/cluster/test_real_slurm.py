@@ -162,7 +162,7 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
     log = slurm.finish(slurm.submit(documented("harness sweep")))
     rows = [line for line in log.splitlines() if line.startswith("| 0.9")]
     assert [float(row.split("|")[2].strip(" *†")) > 10 for row in rows] == [True, True], log
-    assert log.splitlines()[-1].endswith(".notes.md")
+    assert log.splitlines()[-1].endswith(".{csv,md,tex}")
 
 
 @pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that results directory

@@ -66,12 +66,12 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
     for text in texts:
         assert "(5/6) † 1/6 ‡ 1/6" in text
     assert "(5/6) $\\dagger$ 1/6 $\\ddagger$ 1/6" in (out / "table5b.tex").read_text()
-    for text in (texts[2], (out / "table5b.notes.md").read_text()):
+    for text in (texts[2], (out / "supporting" / "table5b.notes.md").read_text()):
         for mark in MARK_COLUMNS:
             assert any(mentions(line, MEANINGS[mark], "BYOL", 1, 6) for line in html.unescape(text).splitlines())
     for mark in ("not_finite", "trivial", "grid_edge"):
         assert any(mentions(line, MEANINGS[mark], "BYOL") for line in texts[0].splitlines())
-    byol, *_ = csv.DictReader((out / "table5b.details.csv").read_text().splitlines())
+    byol, *_ = csv.DictReader((out / "supporting" / "table5b.details.csv").read_text().splitlines())
     assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
 
 

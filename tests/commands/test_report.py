@@ -49,7 +49,7 @@ def test_report_from_read_only_results_without_an_mlflow_database(
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, checkout.home / "mlflow.db", checkout.home / "runs", "harness mlflow sync")
     assert not (checkout.home / "mlflow.db").exists()
-    built = checkout.root / "tables" / "built" / "laptop" / "table5b.details.csv"
+    built = checkout.root / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv"
     assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
@@ -71,7 +71,7 @@ def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write_record: Call
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", "--name", "mine"])
     files = Study("mine").report().files
     assert {"mine.pdf", "mine.figure.tex"} <= {path.name for path in set(earlier) - set(files)}
-    assert set(files[0].parent.iterdir()) == set(files)
+    assert set(files[-1].parent.rglob("*.*")) == set(files)
 
 
 @pytest.mark.slow
@@ -101,7 +101,7 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
     built = tmp_path / "tables" / "built"
-    lines = (built / "laptop" / "table5b.notes.md").read_text().splitlines()
+    lines = (built / "laptop" / "supporting" / "table5b.notes.md").read_text().splitlines()
     (note,) = (line for line in lines if UNKNOWN_FILES in line)
     assert "byol" in note
     assert "simclr" not in note
@@ -109,7 +109,7 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     report = Study("5b", seeds=1, source=tmp_path / "results.json").report()
     table = report.tables["5b"]
     origin = describe_origin(table)
-    notes = (built / "laptop-from-results" / "table5b.notes.md").read_text()
+    notes = (built / "laptop-from-results" / "supporting" / "table5b.notes.md").read_text()
     assert notes.count(origin) == report.lines.count(origin) == 1
     assert origin != describe_origin(replace(table, changed_code={}))
     assert UNKNOWN_FILES not in notes

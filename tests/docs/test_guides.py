@@ -99,7 +99,7 @@ def test_the_readme_puts_deepminds_checkpoint_beside_the_papers_flowers_result(m
     prepare.remove("--download")
     assert main([*prepare[1:], "--source", "downloads"]) == 0
     assert main([*run[1:], "--debug"]) == 0
-    (details,) = Path("tables/built/imagenet").glob("*.details.csv")
+    (details,) = Path("tables/built/imagenet").glob("supporting/*.details.csv")
     numbers = pd.read_csv(details).set_index("cell")
     assert list(numbers["ours"].dropna().index) == ["linear_custom.pretrain_res50x1_flowers"]
     assert mentions((CHECKOUT / "README.md").read_text(), numbers["paper"]["linear_byol_flowers"])

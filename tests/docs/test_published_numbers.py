@@ -84,7 +84,7 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
     assert main(["report", "5b", "figurecollapse", *scale, "--from", str(RESULTS / "cpu-evening.json.gz")]) == 0
     built = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
     # the SVG file is left out, because it depends on the version of matplotlib
-    for path in (*built.glob("table5b.*"), built / "figurecollapse.csv"):
+    for path in (*built.rglob("table5b.*"), built / "figurecollapse.csv"):
         assert path.read_bytes() == (RESULTS / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
     assert read_rows(built / "table5b.md") in (RESULTS / "README.md").read_text()
 
@@ -98,7 +98,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     page = (RESULTS / "README.md").read_text()
 
     def read_column(table: str, column: str) -> dict[str, float]:
-        (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/{table}.details.csv")
+        (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/supporting/{table}.details.csv")
         rows = [row for row in csv.DictReader(path.read_text().splitlines()) if row["metric"] == "linear_imagenet.top1"]
         return {row["cell"]: float(row[column]) for row in rows if row[column]}
 

@@ -35,7 +35,7 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 
     Study(CHECKOUT / "experiments" / "accept.yaml", profile="imagenet").report()
 
-    table = tmp_path / "experiments" / "accept" / "imagenet" / "accept.details.csv"
+    table = tmp_path / "experiments" / "accept" / "imagenet" / "supporting" / "accept.details.csv"
     row, online = csv.DictReader(table.read_text().splitlines())
     assert (float(row["ours"]), float(row["paper"]), row["verdict"]) == (top1, 61.5, verdict)
     assert (float(online["ours"]), float(online["paper"]), online["verdict"]) == (62.25, 62.0, "close")

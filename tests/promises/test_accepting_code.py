@@ -29,7 +29,7 @@ def read_pretraining(workspace: Workspace) -> dict[str, str]:
 
 
 def read_notes(workspace: Workspace, variant: str = "laptop") -> str:
-    (file,) = workspace.root.glob(f"**/{variant}/mine.notes.md")
+    (file,) = workspace.root.glob(f"**/{variant}/supporting/mine.notes.md")
     return file.read_text()
 
 

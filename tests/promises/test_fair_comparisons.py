@@ -75,12 +75,13 @@ def test_no_file_contains_hidden_test_results(write_record: Callable[..., Record
     finish(write_record, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
     assert main(["report", "mine"]) == 0
     folder = Path("home/experiments/mine/laptop")
-    for name in ("index.html", "mine.csv", "mine.details.csv", "mine.md", "mine.tex", "mine.numbers.tex"):
+    supporting = ("supporting/mine.details.csv", "supporting/mine.numbers.tex")
+    for name in ("index.html", "mine.csv", "mine.md", "mine.tex", *supporting):
         text = (folder / name).read_text()
         text = text.replace("}&\\textbf{.", ".").replace("&.", ".")  # LaTeX splits a number at its point
         assert "87.7" in text
         assert "57.7" not in text
-    assert "57.7" not in (folder / "mine.notes.md").read_text()
+    assert "57.7" not in (folder / "supporting" / "mine.notes.md").read_text()
     header = (folder / "index.html").read_text().partition("</header>")[0]
     assert "86.7" in header
 

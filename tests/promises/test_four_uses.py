@@ -33,7 +33,7 @@ pytestmark = pytest.mark.usefixtures("project")
 BARLOW = str(CHECKOUT / "examples/methods/barlow_twins.py")
 PAPER = r"""\documentclass{article}
 \usepackage{booktabs,amssymb,graphicx}
-\input{barlow.numbers}
+\input{supporting/barlow.numbers}
 \begin{document}
 \input{barlow} \input{barlow.figure}
 \setbox0\hbox{\harnessnumber{barlow}{CELL}{top1}}
@@ -67,7 +67,7 @@ def test_a_submitted_table_is_made_by_its_job(
 
     monkeypatch.delenv("RAY_ADDRESS")
     assert main([*arguments[start + 1 :], "--debug"]) == 0
-    table = pd.read_csv(checkout.root / "tables/built/laptop/table5b.details.csv").set_index("cell")
+    table = pd.read_csv(checkout.root / "tables/built/laptop/supporting/table5b.details.csv").set_index("cell")
     assert table["status"].to_dict() == {"byol": "complete", "simclr": "complete"}
     assert table["paper"].to_dict() == {"byol": 72.5, "simclr": 69.4}
 
@@ -122,9 +122,12 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
     folder = Path("home/experiments/barlow/laptop")
     shutil.rmtree(folder)
     assert main(["report", "barlow"]) == 0
-    endings = ("csv", "details.csv", "md", "notes.md", "tex", "numbers.tex", "svg", "png", "pdf", "figure.tex")
-    assert {path.name for path in folder.iterdir()} == {"index.html", *(f"barlow.{ending}" for ending in endings)}
-    macros = (folder / "barlow.numbers.tex").read_text()
+    endings = ("csv", "md", "tex", "svg", "png", "pdf", "figure.tex")
+    names = {f"barlow.{ending}" for ending in endings}
+    assert {path.name for path in folder.iterdir()} == {"index.html", "supporting", *names}
+    supporting = {"barlow.details.csv", "barlow.notes.md", "barlow.numbers.tex"}
+    assert {path.name for path in (folder / "supporting").iterdir()} == supporting
+    macros = (folder / "supporting" / "barlow.numbers.tex").read_text()
     for cell in (barlow, simclr):
         assert f"{{barlow}}{{{cell}}}{{top1}}{{{scores[cell].mean():.1f}}}" in macros
 

@@ -111,10 +111,10 @@ def test_built_in_files_and_files_of_the_user_stay(workspace: Workspace) -> None
     own = {folder / "notes.txt", folder / "laptop/mine.draft.tex", folder / "files/todo.txt", built / "table5b.old.csv"}
     for file in own:
         file.write_text("mine")
-    other = set(built.glob("table5b-low.*"))
+    other = set(built.rglob("table5b-low.*"))
     workspace.do("clean mine table5b --yes")
     left = {file for top in (folder, built) for file in top.rglob("*") if file.is_file()}
-    assert left == own | other | {built / "harness.bib"}
+    assert left == own | other | {built / "supporting/harness.bib"}
     assert Path(METHOD).exists()
     workspace.do("plan 5b")
 
@@ -178,7 +178,7 @@ def test_reports_from_another_results_directory_stay(
     assert all(file.exists() for file in reports)
     workspace.home = second
     workspace.do(f"clean {name} --yes")
-    assert not list(workspace.root.glob(f"**/laptop/{name}.*"))
+    assert not list(workspace.root.glob(f"**/laptop/**/{name}.*"))
 
 
 @pytest.mark.parametrize("name", ["first", "first:byol"])

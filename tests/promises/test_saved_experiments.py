@@ -35,7 +35,8 @@ def _other_profile(workspace: Workspace) -> None:
 
 def read_table(workspace: Workspace, name: str, profile: str = "laptop") -> dict[str, str]:
     """Return the text of a table's files, by their endings."""
-    files = [*workspace.home.glob(f"experiments/*/{profile}/*"), *workspace.root.glob(f"tables/built/{profile}/*")]
+    folders = [*workspace.home.glob(f"experiments/*/{profile}"), workspace.root / "tables/built" / profile]
+    files = [file for folder in folders for file in (*folder.glob("*"), *folder.glob("supporting/*"))]
     endings = {f"{name}.{ending}": ending for ending in ("md", "tex", "csv", "numbers.tex")}
     return {endings[file.name]: file.read_text() for file in files if file.name in endings}
 

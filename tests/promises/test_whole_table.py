@@ -109,12 +109,12 @@ def list_ffcv_readers(checkout: Checkout, *words: str, **variables: str) -> set[
     return set(readers.read_text().splitlines())
 
 
-def read_files(folder: Path, pattern: str = "*") -> dict[str, bytes]:
+def read_files(folder: Path, pattern: str = "**/*.*") -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.glob(pattern)}
 
 
 def read_top1_rows(checkout: Checkout) -> pd.DataFrame:
-    details = pd.read_csv(checkout.root / BUILT / "table5b.details.csv")
+    details = pd.read_csv(checkout.root / BUILT / "supporting" / "table5b.details.csv")
     # on a custom dataset, only MLflow and the records keep the name with ImageNet
     return details[details["metric"] == "linear.top1"].set_index("cell")
 
@@ -204,6 +204,6 @@ def check_a_results_file_gives_the_same_table(checkout: Checkout, built: Path) -
     assert read_files(built) == before, "a report from a file must not replace the tables of this home"
     rebuilt = read_files(built.with_name("laptop-from-results"))
     for files in (before, rebuilt):
-        del files["table5b.notes.md"]  # the notes name the source
+        del files["supporting/table5b.notes.md"]  # the notes name the source
     assert rebuilt == before
     assert not nowhere.exists()

@@ -58,9 +58,9 @@ def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None
     difference = table.differences["byol", TOP1]
     assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
     assert difference.verdict == qualify_verdict(VERDICTS["opposite direction"], is_one_run=False, is_toy=True)
-    *_, sentence, here, published, files, notes = report.lines
+    *_, sentence, here, published, notes, files = report.lines
     assert mentions(sentence, *map(difference.format_value, (difference.ours, low, high)), "digits", "+3.1", "ImageNet")
-    assert "table5b.{csv" in files
+    assert files.endswith("/table5b.{csv,md,tex}")
     assert notes.endswith("table5b.notes.md")
     assert mentions(render_notes(table), table.layout.simclr)
     for line in (here, published):
@@ -197,7 +197,8 @@ def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_mentioned(tmp
     text = r"\input{table5b}"
     for macro in ("difference", "interval", "paperdifference", "std"):
         text += rf" \harness{macro}{{5b}}{{byol}}{{top1}} \harness{macro}{{5b}}{{pred_ema_beta1}}{{top1}}"
-    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb,graphicx}\input{table5b.numbers}"
+    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb,graphicx}"
+    preamble += r"\input{supporting/table5b.numbers}"
     (tmp_path / "main.tex").write_text(rf"{preamble}\begin{{document}}{text}\end{{document}}")
     (warning,) = (line for line in compile_latex(tmp_path / "main.tex").log.splitlines() if "harness Warning" in line)
     assert mentions(warning, "{5b}{byol}{top1}", "BYOL", 1, 3)

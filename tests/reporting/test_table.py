@@ -205,7 +205,7 @@ def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -
 
 
 def _files(folder: Path) -> dict[str, bytes]:
-    files = {path.name: path.read_bytes() for path in folder.iterdir()}
+    files = {path.name: path.read_bytes() for path in folder.rglob("*.*")}
     assert len(files) == 10, "two views in three formats, details, macros, notes and the bibliography"
     return files
 

@@ -62,7 +62,7 @@ def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd:
     write_results_file(path, results, results.records, CLEARS)
     assert main(["report", "5b", "--from", str(path)]) == 0
     told = capfd.readouterr()
-    written = (own_checkout / "tables/built/laptop-from-results/table5b.notes.md").read_text()
+    written = (own_checkout / "tables/built/laptop-from-results/supporting/table5b.notes.md").read_text()
     assert r"\x1b[2J\nab" in written
     assert "\x1b" not in written + told.out + told.err
 

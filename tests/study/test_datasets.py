@@ -72,7 +72,7 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     assert any(mentions(line, 3, 231, 228) for line in told.out.splitlines()), "finished, all and waiting runs"
     unprepared, pending = (Mock(status="pending", commands=commands) for commands in (["harness prepare"], []))
     assert (_explain_absence(unprepared) in told.out, _explain_absence(pending) in told.out) == (True, False)
-    notes = (report_folder("cifar10") / "table3.notes.md").read_text()
+    notes = (report_folder("cifar10") / "supporting" / "table3.notes.md").read_text()
     (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --download`" in line]
     assert (pets.count(", Pets"), pets.count("DTD")) == (7, 0)
 
@@ -88,7 +88,7 @@ def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[s
 def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "table3", "--profile", "imagenet"]) == 0
     assert "`harness prepare imagenet --source FOLDER`" in capsys.readouterr().out
-    notes = (report_folder("imagenet") / "table3.notes.md").read_text()
+    notes = (report_folder("imagenet") / "supporting" / "table3.notes.md").read_text()
     (line,) = [line for line in notes.splitlines() if "BYOL, DTD" in line]
     assert mentions(line, "harness prepare imagenet --source FOLDER", "harness prepare dtd --download")
 
@@ -102,7 +102,7 @@ def test_generated_datasets_are_not_requested(capsys: pytest.CaptureFixture[str]
 
 def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
     """Return the rows of the CSV file of Table 10, by cell and metric."""
-    with Path(f"tables/built/{profile}/table10.details.csv").open() as file:
+    with Path(f"tables/built/{profile}/supporting/table10.details.csv").open() as file:
         return {(row["cell"], row["metric"].removeprefix("split.")): row for row in csv.DictReader(file)}
 
 

@@ -123,8 +123,9 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     assert main(["report", "1a", *options, "--profile", "imagenet"]) == 0
     assert mentions(capfd.readouterr().out.split("**")[1], "1a", "Mine & co", "SimCLR (byol)"), "the title"
     folder = report_folder("imagenet")
-    assert {path.name.partition(".")[0] for path in folder.iterdir()} == {f"table{table}", "harness"}  # harness.bib
-    rows = pd.read_csv(folder / f"table{table}.details.csv").query("metric == 'linear_imagenet.top1'").set_index("cell")
+    assert {path.name.partition(".")[0] for path in folder.rglob("*.*")} == {f"table{table}", "harness"}  # .bib
+    details = pd.read_csv(folder / "supporting" / f"table{table}.details.csv")
+    rows = details.query("metric == 'linear_imagenet.top1'").set_index("cell")
     assert rows["ours"].dropna().to_dict() == {"byol": 74.3, "custom.mine": 74.3}
     assert rows.loc[["simclr", "byol"], "paper"].tolist() == [69.3, 74.3]
     assert rows.loc[["custom.mine", "custom.byol"], ["paper", "delta", "verdict"]].isna().all(axis=None)
@@ -175,7 +176,7 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     legend = said.partition("|\n\n")[2].partition("\n\n")[0]
     assert legend.count("mine") == 1, "the legend says once that the encoder is imported"
     assert "harness prepare imagenet" not in said
-    rows = pd.read_csv(find_file(report_folder("imagenet"), "table3-with-mine", "ours.csv"))
+    rows = pd.read_csv(find_file(report_folder("imagenet") / "supporting", "table3-with-mine", "ours.csv"))
     assert rows.query("Method == 'mine'").index.tolist() == [4, 10]
     assert rows["Caltech-101"][[0, 4]].tolist() == [94.2, 91.2], "BYOL's quoted number is in the same column"
 

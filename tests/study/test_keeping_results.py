@@ -156,7 +156,7 @@ def outdated_runs(runs: RunsFolder) -> dict[str, Record]:
 def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", *ASKED]) == 0
     assert mentions(capsys.readouterr().err, "training/lars.py", "table1a:byol")
-    notes = TABLE.with_suffix(".notes.md").read_text()
+    notes = (TABLE.parent / "supporting" / f"{TABLE.stem}.notes.md").read_text()
     (note,) = (line for line in notes.splitlines() if "training/lars.py" in line)
     assert "byol" in note
 

@@ -231,7 +231,7 @@ def test_the_column_and_its_figure_show_the_methods_results(
     assert points["Mine"].to_dict() == {("ours", 4096): 0.0, ("ours", 256): -2.5}
     assert points["BYOL", "paper", 256] == pytest.approx(71.8 - 72.5)
     assert f"{figure.stem}.svg" in (folder / f"table{table}.html").read_text()
-    assert [path.name for path in folder.iterdir() if "-with-mine-" not in path.name] == ["harness.bib"]
+    assert [path.name for path in folder.rglob("*.*") if "-with-mine-" not in path.name] == ["harness.bib"]
     frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index(["metric", "cell"])
     assert frame["value"][TOP1].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
 

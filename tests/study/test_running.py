@@ -72,7 +72,7 @@ def test_selected_cells_do_not_limit_the_report(
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert any(mentions(line, 2, "runs") for line in lines), "the number of finished runs"
-    with (tmp_path / "tables" / "built" / "laptop" / "table5b.details.csv").open() as file:
+    with (tmp_path / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv").open() as file:
         ours = {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}
     assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
     assert set(ours) >= set(declared_cell_ids("5b"))
@@ -157,7 +157,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 1
     record = tmp_path / "runs" / byol.evaluation_key / "record.json"
     assert any(mentions(line, 1, 2, "Stale file handle", record) for line in capsys.readouterr().err.splitlines())
-    with (tmp_path / "tables" / "built" / "laptop" / "table5b.details.csv").open() as file:
+    with (tmp_path / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv").open() as file:
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}["simclr"] == "80.0"
 
 

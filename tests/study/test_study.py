@@ -211,7 +211,9 @@ def test_the_table_is_written_before_the_last_seed(
     said: list[str] = []
     with pytest.raises(KeyboardInterrupt):
         Study("5b", seeds=3, say=said.append).run()
-    assert pd.read_csv("tables/built/laptop/table5b.details.csv")["seeds"].tolist() == [1] * (9 + 8)  # Top-1, spread
+    assert pd.read_csv("tables/built/laptop/supporting/table5b.details.csv")["seeds"].tolist() == [1] * (
+        9 + 8
+    )  # Top-1, spread
     assert sum("50.0" in line for line in said) == 9
 
 

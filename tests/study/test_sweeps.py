@@ -32,7 +32,7 @@ GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.
 
 def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
     """Return the cell, metric and value of each number in the table of a sweep, in order."""
-    with (tmp_path / "experiments" / sweep / "laptop" / f"{sweep}.details.csv").open() as file:
+    with (tmp_path / "experiments" / sweep / "laptop" / "supporting" / f"{sweep}.details.csv").open() as file:
         rows = [row for row in csv.DictReader(file) if row["ours"]]
     return [(row["cell"], row["metric"].removeprefix("linear_imagenet."), float(row["ours"])) for row in rows]
 

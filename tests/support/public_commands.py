@@ -37,7 +37,8 @@ def read_plan(*words: str) -> Any:
 
 def read_table(name: str) -> pd.DataFrame:
     """Return the numbers in a saved experiment's table; the results directory is ./home."""
-    return pd.read_csv(Path("home", "experiments", name, "laptop", f"{name}.details.csv")).dropna(subset="ours")
+    details = Path("home", "experiments", name, "laptop", "supporting", f"{name}.details.csv")
+    return pd.read_csv(details).dropna(subset="ours")
 
 
 def read_scores(name: str) -> dict[tuple[str, int, str], float]:

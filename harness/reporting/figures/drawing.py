@@ -18,14 +18,8 @@ from matplotlib.mathtext import MathTextParser
 
 from harness.core.files import write_atomically
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
-from harness.reporting.formats.latex import (
-    BIBLIOGRAPHY_FILE,
-    cite_source,
-    escape_latex,
-    read_bibliography,
-    render_float_notes,
-    restore_raw_latex,
-)
+from harness.reporting.formats.latex import cite_source, escape_latex, render_float_notes, restore_raw_latex
+from harness.reporting.formats.table_files import write_bibliography
 
 MAX_MAGNIFICATION = 1.15  # where a line has room for it, text that is drawn in 7 pt is printed in 8 pt
 # The style starts from `default`, so that the user's matplotlibrc has no effect.
@@ -186,7 +180,7 @@ def write_drawing(drawing: Drawing, folder: Path) -> FigureFile:
     for path, content in files.items():
         write_atomically(path, content)
     if drawing.source:
-        write_atomically(folder / BIBLIOGRAPHY_FILE, read_bibliography().encode())
+        write_bibliography(folder)
     return FigureFile(figure=drawing.figure, caption=drawing.caption, notes=drawing.notes, paths=tuple(files))
 
 

@@ -32,7 +32,7 @@ from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
 
 LATEX_PACKAGES = "booktabs,amssymb,graphicx"
-BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a paper often has its own references.bib
+BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy for the tables; a paper often has its own references.bib
 CITE_MACROS = Path(__file__).parents[1] / "templates" / "cite.tex"
 NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
 KEY_PREFIX = "harness:"

@@ -1,4 +1,4 @@
-"""Write a table as CSV, Markdown and LaTeX, along with its details, number macros and notes."""
+"""Write a table as CSV, Markdown and LaTeX, and its details, number macros and notes in a subfolder."""
 
 from __future__ import annotations
 
@@ -11,9 +11,41 @@ from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE, read_bibliography
 from harness.reporting.formats.markdown import render_markdown, render_notes
 from harness.reporting.table import Table, take_papers_shape
 
+SUPPORTING_FOLDER = "supporting"
 NOTES_SUFFIX = "notes.md"
+DETAILS_SUFFIX = "details.csv"
 FORMATS: dict[str, Callable[[Table], str]] = {"csv": render_csv, "md": render_markdown, "tex": render_latex}
-RENDERERS = {**FORMATS, "details.csv": render_details, "numbers.tex": render_number_macros, NOTES_SUFFIX: render_notes}
+RENDERERS = {**FORMATS, NOTES_SUFFIX: render_notes, "numbers.tex": render_number_macros, DETAILS_SUFFIX: render_details}
+SUFFIXES = (*(f"ours.{suffix}" for suffix in FORMATS), *RENDERERS)
+
+
+def locate_file(folder: Path, name: str, suffix: str) -> Path:
+    """Return the path of one of a table's files. Only the table itself lies directly in `folder`."""
+    if suffix in FORMATS:
+        return folder / f"{name}.{suffix}"
+    return folder / SUPPORTING_FOLDER / f"{name}.{suffix}"
+
+
+def list_table_files(folder: Path, name: str) -> list[Path]:
+    """Return the paths of all files that belong to a table, whether or not they exist."""
+    return [*(locate_file(folder, name, suffix) for suffix in SUFFIXES), *_list_misplaced_files(folder, name)]
+
+
+def _list_misplaced_files(folder: Path, name: str) -> list[Path]:
+    """Return the supporting files that version 0.6 wrote beside a table. They would keep its old numbers.
+
+    That version always wrote the details. Without them, files with these names are the user's.
+    """
+    if not (folder / f"{name}.{DETAILS_SUFFIX}").is_file():
+        return []
+    return [folder / f"{name}.{suffix}" for suffix in SUFFIXES if suffix not in FORMATS]
+
+
+def write_bibliography(folder: Path) -> Path:
+    """Write the bibliography that all tables and figures in `folder` share, and return its path."""
+    path = folder / SUPPORTING_FOLDER / BIBLIOGRAPHY_FILE
+    write_atomically(path, read_bibliography().encode())
+    return path
 
 
 def write_table(table: Table, folder: Path) -> list[Path]:
@@ -22,15 +54,18 @@ def write_table(table: Table, folder: Path) -> list[Path]:
     A table with published numbers also gets `.ours` files, which omit the paper's columns.
     """
     name = table.layout.name
-    texts = {folder / f"{name}.{suffix}": render(table) for suffix, render in RENDERERS.items()}
+    texts = {locate_file(folder, name, suffix): render(table) for suffix, render in RENDERERS.items()}
     for suffix, render in FORMATS.items():
-        path = folder / f"{name}.ours.{suffix}"
+        path = locate_file(folder, name, f"ours.{suffix}")
         if table.layout.shows_paper:
             texts[path] = render(take_papers_shape(table))
         else:
             path.unlink(missing_ok=True)
-    if table.layout.source:
-        texts[folder / BIBLIOGRAPHY_FILE] = read_bibliography()
+    if misplaced := _list_misplaced_files(folder, name):
+        for path in (folder / BIBLIOGRAPHY_FILE, *misplaced):  # the details go last, in case this is interrupted
+            path.unlink(missing_ok=True)
     for path, text in texts.items():
         write_atomically(path, text.encode())
+    if table.layout.source:
+        return [*texts, write_bibliography(folder)]
     return list(texts)

@@ -134,5 +134,5 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     write_results_file(file, results, table_spec.cell_seeds[0].keys, "test", pack_definitions([table_spec.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()
-    (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")
+    (notes,) = own_checkout.rglob("*-from-results/supporting/mine.notes.md")
     assert any(mentions(line, *FEWER.values()) for line in notes.read_text().splitlines())

@@ -85,7 +85,7 @@ def test_all_tables_stay_inside_the_margins(example_table: Build, tmp_path: Path
     inputs = []
     for name in table_layout_ids():
         write_table(example_table(name, "partial", profile), tmp_path)
-        inputs.append(f"\\input{{table{name}}}\\input{{table{name}.ours}}\\clearpage")
+        inputs.append(f"\\input{{table{name}}}\\input{{supporting/table{name}.ours}}\\clearpage")
     paper = compile_paper(tmp_path, "\n".join(inputs), options)
     assert not paper.overfull
     labels = re.findall(r"\\newlabel\{tab:(\w+)\}", (tmp_path / "main.aux").read_text())
@@ -100,7 +100,8 @@ def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Pa
     settings = {f"s{number}": f"optimizer.weight_decay_{number}" for number in range(12)}
     write_table(replace(special, layout=replace(special.layout, caption=SPECIAL)), tmp_path)
     write_table(with_rows(table(), "wide", settings, [dict.fromkeys(settings, 1.234e-06)] * 3), tmp_path)
-    paper = compile_paper(tmp_path, "\\input{tablespecial.numbers}\\input{tablespecial}\\input{tablewide}", options)
+    body = "\\input{supporting/tablespecial.numbers}\\input{tablespecial}\\input{tablewide}"
+    paper = compile_paper(tmp_path, body, options)
     assert not paper.overfull
 
 
@@ -151,7 +152,7 @@ def test_a_wide_table_takes_both_columns_and_citations_resolve(example_table: Bu
         "\\input{some folder/table1a}\\input{some folder/table12}\\ref{tab:12}"
         "\\bibliographystyle{plainnat}\\bibliography{harness}"
     )
-    (tmp_path / "some folder" / "harness.bib").rename(tmp_path / "harness.bib")
+    (tmp_path / "some folder" / "supporting" / "harness.bib").rename(tmp_path / "harness.bib")
     paper = compile_paper(tmp_path, body, "twocolumn", f"{LATEX_PACKAGES},natbib", passes=3)
     assert re.findall(r"TAKES (\w+)", paper.log) == ["one", "both"]
     assert "undefined" not in paper.log
@@ -179,7 +180,7 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
     cells = ("byol", "pred_online_beta0", "pred_online_beta0", "nopred_ema_beta1")
     calls = "".join(f"\\harnessnumber{{5b}}{{{cell}}}{{top1}}/" for cell in cells)
     body = (
-        f"\\input{{table5b.numbers}}\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 {calls}"
+        f"\\input{{supporting/table5b.numbers}}\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 {calls}"
         "\\harnessmarks{5b}{nopred_ema_beta1}{top1}/\\harnessmarks{5b}{byol}{top1}/"
     )
     log = compile_paper(tmp_path, body).log
@@ -200,7 +201,7 @@ def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
         "$\\harnesspaper{17}{byol_crop_only}{top1}$/\\harnesspaperhalfrange{17}{byol_crop_only}{top1}"
     )
     body = (
-        f"\\input{{table5b.numbers}}\\input{{table17.numbers}}\\section{{{calls}}}"
+        f"\\input{{supporting/table5b.numbers}}\\input{{supporting/table17.numbers}}\\section{{{calls}}}"
         "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 "
         "\\harnessnumber{5b}{by_ol}{top1}"
     )

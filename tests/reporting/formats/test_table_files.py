@@ -186,9 +186,27 @@ def test_nothing_is_quoted_in_the_column_of_a_dataset_that_differs(example_table
 def test_the_second_view_goes_with_the_published_numbers(table: Build, tmp_path: Path) -> None:
     made = table()
     write_table(made, tmp_path)
-    assert len(list(tmp_path.glob("*.ours.*"))) == 3
+    assert len(list(tmp_path.rglob("*.ours.*"))) == 3
     write_table(replace(made, layout=replace(made.layout, paper_table="", paper={})), tmp_path)
-    assert not list(tmp_path.glob("*.ours.*"))
+    assert not list(tmp_path.rglob("*.ours.*"))
+
+
+def test_supporting_files_at_their_former_paths_are_removed(table: Build, tmp_path: Path) -> None:
+    endings = ("details.csv", "notes.md", "numbers.tex", "ours.csv", "ours.md", "ours.tex")
+    others = {"table5b.draft.tex", "table5a.numbers.tex"}
+    for name in ("harness.bib", *(f"table5b.{ending}" for ending in endings), *others):
+        (tmp_path / name).write_text("72.5")
+    write_table(table(), tmp_path)
+    left = {path.name for path in tmp_path.iterdir()}
+    assert left == {"table5b.csv", "table5b.md", "table5b.tex", "supporting", *others}
+
+
+def test_a_users_file_with_the_name_of_a_supporting_file_stays(table: Build, tmp_path: Path) -> None:
+    files = [tmp_path / "table5b.notes.md", tmp_path / "harness.bib"]
+    for file in files:
+        file.write_text("mine")
+    write_table(table(), tmp_path)
+    assert [file.read_text() for file in files] == ["mine", "mine"]
 
 
 # The details

@@ -67,7 +67,7 @@ def test_methods_are_shown_beside_their_baselines(
 @pytest.mark.parametrize("test", soak_except(["chosen", "all"], "chosen"))
 def test_the_best_row_has_macros_once_it_is_decided(write_record: Callable[..., Record], test: str) -> None:
     declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
-    macros = Path("experiments/mine/laptop/mine.numbers.tex")
+    macros = Path("experiments/mine/laptop/supporting/mine.numbers.tex")
     finish(write_record, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
     report_rows()
     assert "{mine}{best}" not in macros.read_text()
@@ -196,7 +196,7 @@ def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "mine", *TAU])
     caption, rows = report_rows()
     assert caption.endswith("** Slow targets help.")
-    assert mentions(Path("experiments/mine/laptop/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
+    assert mentions(Path("experiments/mine/laptop/supporting/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
     assert rows[0][1:] == ["Decay", VALIDATION_TITLE, "Test"]
     assert [row[0] for row in rows[1:]] == ["BYOL", "Ours = slow", "Random"]
     declare(["sweep", "mine", "--label", "tau_base0.99="])
@@ -255,7 +255,7 @@ def test_a_label_without_latex_is_plain_text_in_every_file(
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
     assert [len(row) for row in report_rows()[1]] == [3] * 4
     assert "<b>[/x]" not in Path("experiments/mine/laptop/index.html").read_text()
-    latex = "".join(path.read_text() for path in Path("experiments/mine/laptop").glob("*.tex"))
+    latex = "".join(path.read_text() for path in Path("experiments/mine/laptop").rglob("*.tex"))
     assert r"5\% \& a" in latex
     capsys.readouterr()
     assert main(["plan", "mine", "--seeds", "2", "--runs"]) == 0
@@ -267,7 +267,7 @@ CITING = r"As in \cite{theirs}, at 5\,\% of the cost"
 
 
 def read_latex(folder: str) -> dict[str, str]:
-    return {path.name.removeprefix("mine."): path.read_text() for path in Path(folder).glob("mine.*tex")}
+    return {path.name.removeprefix("mine."): path.read_text() for path in Path(folder).rglob("mine.*tex")}
 
 
 @pytest.mark.slow

@@ -86,7 +86,8 @@ def test_released_encoders_are_shown_with_their_published_results(
     caption = table.caption
     with patch.object(Table, "is_toy", new=False):
         assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
-    rows = pd.read_csv(saved_file("released").parent / "laptop" / "released.details.csv").set_index(["metric", "cell"])
+    details = saved_file("released").parent / "laptop" / "supporting" / "released.details.csv"
+    rows = pd.read_csv(details).set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]
     assert cell_seed.cell == "pretrain_res50x1"
     assert tested["paper"].dropna().to_dict() == {cell_seed.cell: 74.3}

@@ -16,7 +16,7 @@ from unittest import mock
 
 from harness.study.report import Report
 from tests.support.stress.cheap_runs import CheapRuns
-from tests.support.stress.stated_facts import DETAILS_SUFFIX, check_stated_facts
+from tests.support.stress.stated_facts import check_stated_facts
 from tests.support.stress.workspace import EDITABLE, Answer, Place, Shown, Workspace, write_version
 from tests.support.stress.written_files import OTHER_PROFILE, Files, Target, find_owner, list_changed, read_files
 
@@ -144,9 +144,10 @@ class CommandModel:
         definition = self.definitions[owner]
         for caption in re.findall(r"Caption \d+\.", file.read_text()):
             assert caption == definition.write_caption(owner.profile), f"{owner} has the caption of other runs"
-        details = file.with_suffix(DETAILS_SUFFIX)
-        if details.exists():  # macros and figures have none
-            check_stated_facts(details, self.workspace.home / "runs", trains=definition.words[0] != "evaluate")
+        is_table = file.parent.name != "supporting" and file.with_suffix(".md").exists()  # rather than a figure
+        if is_table:
+            trains = definition.words[0] != "evaluate"
+            check_stated_facts(file.parent, file.stem, self.workspace.home / "runs", trains=trains)
 
     def _check_numbers(self, target: Target, shown: Shown) -> None:
         if shown.numbers and not shown.warnings:

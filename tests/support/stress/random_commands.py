@@ -25,7 +25,7 @@ from tests.support.stress.command_model import (
     Words,
     count_seeds,
 )
-from tests.support.stress.stated_facts import DETAILS_SUFFIX, LR_LABEL, UNTRAINED_LABEL
+from tests.support.stress.stated_facts import LR_LABEL, UNTRAINED_LABEL, locate_details
 from tests.support.stress.workspace import CODE_FILES, EDITABLE, IMAGES, METHOD, TRANSFORM, Answer, write_version
 from tests.support.stress.written_files import DEFAULT_PROFILE, PROFILES, Target, list_changed, read_tables
 
@@ -466,7 +466,7 @@ class RandomCommands:
         return f"{target.name}:{self.random.choice(cells)}"
 
     def _read_details(self, target: Target) -> pd.DataFrame:
-        file = self.model.workspace.root / target.folder / f"{target.name}{DETAILS_SUFFIX}"
+        file = locate_details(self.model.workspace.root / target.folder, target.name)
         return pd.read_csv(file).dropna(subset="ours")
 
 

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-DETAILS_SUFFIX = ".details.csv"
 LR_LABEL = "Speed"  # the labels that the random commands give
 UNTRAINED_LABEL = "From scratch"
 # the section and the field of a pretraining spec, by the words with which a label introduces their value
@@ -47,10 +46,14 @@ class Number:
         return [spec for spec in self.encoders if spec["kind"] == "pretrain"]
 
 
-def check_stated_facts(details: Path, runs: Path, trains: bool) -> None:
-    """Check the table with these details. Unless it `trains` its encoders, it need not say how they were trained."""
-    name = details.name.removesuffix(DETAILS_SUFFIX)
-    numbers = list(_read_numbers(details, details.with_name(f"{name}.csv"), runs))
+def locate_details(folder: Path, name: str) -> Path:
+    return folder / "supporting" / f"{name}.details.csv"
+
+
+def check_stated_facts(folder: Path, name: str, runs: Path, trains: bool) -> None:
+    """Check a written table. Unless it `trains` its encoders, it need not say how they were trained."""
+    details = locate_details(folder, name)
+    numbers = list(_read_numbers(details, folder / f"{name}.csv", runs))
     pretrainings = [spec for number in numbers for spec in number.pretrainings]
     for number in numbers:
         _check_labels(number, name)
@@ -63,7 +66,7 @@ def check_stated_facts(details: Path, runs: Path, trains: bool) -> None:
     notes = details.with_name(f"{name}.notes.md").read_text()
     _check_batch_norm(notes, pretrainings, name)
     for suffix in ("md", "tex"):
-        text = details.with_name(f"{name}.{suffix}").read_text()
+        text = (folder / f"{name}.{suffix}").read_text()
         _check_training(text, pretrainings, f"{name}.{suffix}")
         _check_seeds(text, numbers, f"{name}.{suffix}")
     _check_jitter(notes, numbers, name)

@@ -47,7 +47,7 @@ REPORT_EVERY = 6_206  # steps, in 1000 epochs on ImageNet
 @pytest.fixture(autouse=True)
 def site(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     monkeypatch.delenv("MLFLOW_TRACKING_URI", raising=False)
-    monkeypatch.setattr("harness.study.report._write_custom_page", lambda *_: ())  # its figure takes seconds
+    monkeypatch.setattr("harness.study.report._add_custom_page", lambda *_: None)  # its figure takes seconds
     return read_site()
 
 
@@ -251,7 +251,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     write_run(site.runs, odd.evaluation, updates=(), results={VALID_TOP1: math.nan, TOP1: math.inf})
     site.runs.metric_log(odd.encoder_key).append(4, {"pretrain.loss": math.inf})
     write_run(site.runs, outdated.evaluation, results={VALID_TOP1: 99.0}, inputs={f"run:{outdated.encoder_key}": "old"})
-    table = site.home / "experiments/rates/laptop/rates.details.csv"
+    table = site.home / "experiments/rates/laptop/supporting/rates.details.csv"
     assert main(["report", "rates"]) == 0
     recorded = table.read_text()
     results = harness.results("rates")
@@ -267,7 +267,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     assert harness.results("rates", source=source).equals(results)
     assert harness.curves("rates", source=source).equals(curves)
     assert main(["report", "rates", "--from", source]) == 0
-    assert (site.home / "experiments/rates/laptop-from-mlflow/rates.details.csv").read_text() == recorded
+    assert (site.home / "experiments/rates/laptop-from-mlflow/supporting/rates.details.csv").read_text() == recorded
 
 
 @pytest.mark.slow
@@ -401,7 +401,7 @@ def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_sweep()
-    table = site.home / "experiments/rates/laptop/rates.details.csv"
+    table = site.home / "experiments/rates/laptop/supporting/rates.details.csv"
     assert main(["report", "rates"]) == 0
     expected = table.read_text()
     (site.home / "damaged.db").write_bytes(b"no database " * 100)
