@@ -170,7 +170,10 @@ def main(arguments: list[str] | None = None) -> int:
         command = options.pop("command")
         if "command_line" in options:
             options["command_line"] = shlex.join(["harness", *words])
-        if submission := options.pop("submission", None):
+        submission = options.pop("submission", None)
+        if submission and (gpus := submission.count_planned_gpus(options)):
+            options["gpus"] = gpus
+        elif submission:
             return submission.submit(words, options)
         return command(**options)
     except UserError as error:

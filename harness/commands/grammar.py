@@ -103,7 +103,8 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         action="extend",
         default=[],
         metavar="CELL[,CELL]",
-        help="only these cells, such as byol or 'byol_*,simclr'; reports always include all cells",
+        help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; reports "
+        "always include all cells",
     )
 
     add = parser.add_argument_group("experiment options", SETTINGS_HELP).add_argument

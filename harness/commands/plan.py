@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import math
+import os
+import shlex
 from argparse import ArgumentParser
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 from typing import Any
 
 from harness.commands.arguments import add_json, positive_int
-from harness.commands.grammar import add_study_arguments, make_study
+from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import print_json, print_lines, print_table, text_table
 from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, format_yaml
+from harness.config.settings.profile import PRECISION_VARIABLE
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
 from harness.planning.estimate import Estimate, count_finished, expected_speeds, format_hours
 from harness.planning.gpus import find_fewest_gpus
+from harness.planning.oversized import OversizedCells
 from harness.planning.plan import Plan, PlannedRun, run_title, total_device_hours
 from harness.planning.simulation import kept_disk_bytes
 from harness.study.study import Study
@@ -32,12 +37,20 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--runs", action="store_true", help="list every run with its state, cost and memory")
     parser.add_argument("--details", action="store_true", help="list speeds, and the disk space and cores for data")
     parser.add_argument("--yaml", action="store_true", help="print the experiment as a file that you can edit and run")
-    parser.set_defaults(command=plan)
+    parser.set_defaults(command=plan, command_line="")
 
 
 @postpone_home()
 def plan(
-    *, json: bool, yaml: bool, runs: bool, details: bool, gpu: str | None, gpus: int | None, **arguments: Any
+    *,
+    command_line: str,
+    json: bool,
+    yaml: bool,
+    runs: bool,
+    details: bool,
+    gpu: str | None,
+    gpus: int | None,
+    **arguments: Any,
 ) -> int:
     """Print the summary and the cost, a breakdown by table if there are several, and any requested details."""
     study = make_study(arguments)
@@ -45,10 +58,28 @@ def plan(
         print("---\n".join(format_yaml(_write_as_file(one)) for one in study.experiments), end="")
         return 0
     estimate = study.plan(gpus=gpus, gpu=gpu)
+    command = ""
+    if estimate.oversized:
+        typed = command_line if has_target(arguments) else f"{command_line} all"  # `run` has no default target
+        command = write_command_for_rest(typed, estimate.oversized)
     if json:
-        return print_json(describe_estimate(estimate))
-    print_plan(study, estimate, runs=runs, details=details)
+        return print_json(describe_estimate(estimate) | {"command_for_rest": command or None})
+    print_plan(study, estimate, runs=runs, details=details, command_for_rest=command)
     return 0
+
+
+def write_command_for_rest(command_line: str, oversized: OversizedCells) -> str:
+    """Turn the command line of a plan or a dry run into the command that runs the cells that fit."""
+    parser = ArgumentParser(add_help=False)
+    for flag in ("--json", "--runs", "--details", "--dry-run"):
+        parser.add_argument(flag, action="store_true")
+    parser.add_argument("--gpu")
+    parser.add_argument("--gpus")
+    _, (program, name, *words) = parser.parse_known_args(shlex.split(command_line))
+    words = [program, "run" if name == "plan" else name, *words]
+    if precision := os.environ.get(PRECISION_VARIABLE):  # `make plan PRECISION=...` sets it only for the plan
+        words.insert(0, f"{PRECISION_VARIABLE}={precision}")
+    return f"{shlex.join(words)} {oversized.option}"
 
 
 def _write_as_file(experiment: Experiment) -> dict[str, Any]:
@@ -63,9 +94,13 @@ def _write_as_file(experiment: Experiment) -> dict[str, Any]:
     return content
 
 
-def print_plan(study: Study, estimate: Estimate, *, runs: bool, details: bool = False) -> None:
+def print_plan(
+    study: Study, estimate: Estimate, *, runs: bool, details: bool = False, command_for_rest: str = ""
+) -> None:
     print_lines(study.summarize(estimate))
     print_lines(str(estimate).splitlines())
+    if command_for_rest:
+        print_line(f"to run the rest: {command_for_rest}")
     if len(estimate.plan.table_specs) > 1:
         _print_tables(estimate.plan)
     if details:
@@ -208,8 +243,10 @@ def describe_tables(plan: Plan) -> Iterator[dict[str, Any]]:
 
 
 def _cluster_json(estimate: Estimate) -> dict[str, Any]:
+    needs = estimate.oversized.needs if estimate.oversized else {}
     return {
         "gpus": estimate.gpus,
+        "gpus_of_oversized_cells": {cell: need if math.isfinite(need) else None for cell, need in needs.items()},
         "gpus_of_runs": {key: resources.workers for key, resources in estimate.resources.items()},
         "runs": len(estimate.todo),
         "wall_hours": estimate.wall_hours,

@@ -7,14 +7,14 @@ import shutil
 from argparse import ArgumentParser
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
-from harness.commands.plan import print_plan
+from harness.commands.plan import print_plan, write_command_for_rest
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.settings.names import name_evaluation_settings
 from harness.core.errors import ConfigError
@@ -28,17 +28,29 @@ from harness.study.study import RunsFailedError, Study
 from harness.tracking.cleanup import restore_runs
 
 
+@dataclass(frozen=True, kw_only=True)
+class DryRun:
+    """The options that a dry run shares with `plan`."""
+
+    lists_runs: bool
+    gpu: str | None
+    gpus: int | None
+
+
 def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--dry-run", action="store_true", help="only print the summary and the cost, as `plan` does")
     parser.add_argument("--runs", action="store_true", help="with --dry-run: list every run with its key and cost")
     parser.add_argument(
+        "--gpu", metavar="NAME", help="with --dry-run: estimate for this GPU and --gpus N, as `plan` does"
+    )
+    parser.add_argument(
         "--redo-changed", action="store_true", help="repeat runs from the start if their code has changed"
     )
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
     parser.add_argument("--frozen-config", type=Path, metavar="FOLDER", help="run the config that --submit has saved")
-    add_submit_arguments(parser, Submission(check_job, allows_array=True))
+    add_submit_arguments(parser, Submission(check_job, allows_array=True, plans_for_gpus=True))
     parser.set_defaults(command=run, command_name=parser.prog.split()[-1], command_line="")
 
 
@@ -50,16 +62,14 @@ def run(
     redo_changed: bool,
     yes: bool,
     frozen_config: Path | None,
-    dry_run: bool,
-    runs: bool,
     **arguments: Any,
 ) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
-    _check_listing(runs, dry_run)
-    if dry_run:
+    if dry_run := _pop_dry_run(arguments):
         study = _select_study(command_name, arguments)
-        estimate = study.plan()
-        print_plan(study, estimate, runs=runs)
+        estimate = study.plan(gpus=dry_run.gpus, gpu=dry_run.gpu)
+        command = write_command_for_rest(command_line, estimate.oversized) if estimate.oversized else ""
+        print_plan(study, estimate, runs=dry_run.lists_runs, command_for_rest=command)
         if redo_changed:
             announce_changed_runs(estimate.plan, study.site, print_line)
         return 0
@@ -71,9 +81,17 @@ def run(
         return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), "", debug, redo_changed, yes)
 
 
-def _check_listing(runs: bool, dry_run: bool) -> None:
-    if runs and not dry_run:
+def _pop_dry_run(arguments: dict[str, Any]) -> DryRun | None:
+    """Remove the options of a dry run from the arguments, and return them; None without `--dry-run`."""
+    options = DryRun(lists_runs=arguments.pop("runs"), gpu=arguments.pop("gpu"), gpus=arguments.pop("gpus", None))
+    if arguments.pop("dry_run"):
+        return options
+    if options.lists_runs:
         raise ConfigError("--runs lists the runs of a dry run", "add --dry-run; --seeds N repeats each run")
+    if options.gpu:
+        remedy = f"add --dry-run; to request GPUs from SLURM, use --submit --gpus {options.gpu}:N"
+        raise ConfigError("--gpu names the GPU for the estimate of a dry run", remedy)
+    return None
 
 
 def _run_study(study: Study, command_line: str, debug: bool, redo_changed: bool, yes: bool) -> int:
@@ -106,17 +124,18 @@ def check_job(
     """
     if arguments.pop("debug"):
         raise ConfigError("--debug needs a terminal, but a batch job has none", "remove --debug or --submit")
-    is_dry_run = arguments.pop("dry_run")
-    lists_runs = arguments.pop("runs")
-    _check_listing(lists_runs, is_dry_run)
+    dry_run = _pop_dry_run(arguments)
     if frozen := arguments.pop("frozen_config"):  # it was checked when it was first submitted
         if redo_changed:
             raise ConfigError("--frozen-config: the runs were fixed at submission", "remove --redo-changed")
         return JobCommand(words, on_accepted=partial(record_submission, frozen))
     study = _select_study(command_name, arguments)
-    if is_dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
-        estimate = study.plan(**job.gpus)
-        print_plan(study, _spread_over_array(estimate, job), runs=lists_runs)
+    if dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
+        estimate = study.plan(gpus=job.gpus["gpus"], gpu=dry_run.gpu or job.gpus["gpu"])
+        print_plan(study, _spread_over_array(estimate, job), runs=dry_run.lists_runs)
+        if estimate.oversized:
+            problem = "--submit would be refused, because some cells do not fit on the GPUs of a job"
+            raise ConfigError(problem, f"request more GPUs, or leave these cells out with {estimate.oversized.option}")
         changed = announce_changed_runs(estimate.plan, study.site, print_line) if redo_changed else set()
         if not (estimate.todo or estimate.later_runs or changed):
             return None

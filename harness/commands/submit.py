@@ -47,6 +47,7 @@ class Submission:
             before submission, prints the cost, and returns the job's command, or None if no work is left.
         uses_gpus: False for a command that only uses the CPU cores of one node.
         allows_array: whether several jobs can share the work.
+        plans_for_gpus: whether a dry run without --submit takes `--gpus N`, as `plan` does.
         overrides: the SLURM options given on the command line.
 
     """
@@ -54,12 +55,21 @@ class Submission:
     check: Callable[..., JobCommand | None]
     uses_gpus: bool = True
     allows_array: bool = False
+    plans_for_gpus: bool = False
     overrides: Mapping[str, str] = field(default_factory=dict)
+
+    def count_planned_gpus(self, arguments: Mapping[str, Any]) -> int:
+        """Return N for `--dry-run --gpus N` without other SLURM options, which describes no job; otherwise 0."""
+        if not (self.plans_for_gpus and arguments["dry_run"] and self.overrides.keys() == {"gpus"}):
+            return 0
+        count = self.overrides["gpus"]
+        return int(count) if count.isdecimal() else 0
 
     def submit(self, words: Sequence[str], arguments: Mapping[str, Any]) -> int:
         """Submit the command line `words` without its SLURM options; `arguments` holds the other options, parsed."""
         parser = ArgumentParser(add_help=False)
         add_submit_arguments(parser, self)
+        parser.add_argument("--gpu")  # otherwise it is read as an abbreviation
         _, command = parser.parse_known_args(words)
         overrides = dict(self.overrides)
         if overrides.pop("submit", None) is None:

@@ -35,6 +35,7 @@ from harness.planning.cost import (
 )
 from harness.planning.gpus import Resources, describe_gpus_per_run, describe_lack_of_memory, find_fewest_gpus
 from harness.planning.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
+from harness.planning.oversized import OversizedCells
 from harness.planning.plan import NeededRun, Plan, PlannedRun, make_plan, name_runs, total_device_hours
 from harness.planning.simulation import Schedule, kept_disk_bytes, simulate_schedule
 from harness.planning.site import Site
@@ -58,6 +59,7 @@ class Estimate:
     resources: Mapping[str, Resources] = field(default_factory=dict)  # for each missing run, by run key
     later_runs: tuple[str, ...] = ()  # notes about runs that depend on results and are not counted yet
     jobs: int = 1  # the number of SLURM jobs among which the devices are divided
+    oversized: OversizedCells | None = None  # the cells that `plan` omits, because they do not fit on the cluster
 
     @cached_property
     def schedule(self) -> Schedule:
@@ -104,7 +106,7 @@ class Estimate:
         return [*notes, *self.later_runs]
 
     def __repr__(self) -> str:
-        """Summarise the number of runs, the time, the GPUs per run and the disk space."""
+        """Summarise the number of runs, the time, the GPUs per run, the disk space and what does not fit."""
         plan = self.plan
         lines = [_describe_runs(plan)]
         if not self.todo:
@@ -122,6 +124,10 @@ class Estimate:
                 lines.append(_describe_fewest(plan, memory_gb))
         if self.schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
             lines.append(_describe_disk(self.schedule))
+        if self.oversized:
+            cells = pluralize(len(self.oversized.needs), "cell")
+            lines.append(f"not counted, for lack of GPU memory: {cells}")
+            lines += [f"  {line}" for line in self.oversized.describe_needs()]
         return "\n".join(lines)
 
 

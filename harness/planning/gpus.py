@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 import os
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
@@ -29,6 +30,7 @@ from harness.planning.cost import (
     rescoring_gpu_bytes,
 )
 from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
+from harness.planning.oversized import OversizedCells
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.site import Site
 from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH
@@ -170,8 +172,24 @@ def find_fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int
     """Return the fewest GPUs with this memory on which a run fits, and how many GB it needs on each."""
     if run.only_rescores:
         return 1, rescoring_gpu_bytes(run.cost.shape) / 1e9
-    workers = _list_fitting_counts(plan, run, ClusterGpus(MOST_GPUS), memory_gb)[0]
-    return workers, peak_gpu_bytes(run.spec, plan.specs, workers) / 1e9
+    gpus = ClusterGpus(MOST_GPUS, memory_gb)
+    counts = _list_fitting_counts(plan, run, gpus, memory_gb)
+    if not counts:
+        raise _explain_lack_of_memory(plan, run, gpus, memory_gb)
+    return counts[0], peak_gpu_bytes(run.spec, plan.specs, counts[0]) / 1e9
+
+
+def find_oversized_cells(plan: Plan, gpus: ClusterGpus, memory_gb: float) -> OversizedCells:
+    """Return the cells with a missing run that does not fit on a cluster, even with activation checkpointing."""
+    needs: dict[str, float] = {}
+    for run in plan.without_rescoring().missing:
+        if _list_fitting_counts(plan, run, gpus, memory_gb):
+            continue
+        counts = _list_possible_counts(plan, run, MOST_GPUS)
+        need = next((count for count in counts if _fits(plan, run, count, memory_gb, recomputes=True)), math.inf)
+        for cell in run.cells:
+            needs[cell] = max(need, needs.get(cell, 0))
+    return OversizedCells(plan, needs)
 
 
 def _choose_worker_counts(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: float | None) -> dict[str, int]:
@@ -181,7 +199,10 @@ def _choose_worker_counts(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: 
     keys = {run.key for run in plan.missing} | _read_started_keys(plan, site, gpus)
     runs = [run for run in plan.runs if run.key in keys]
     fitting = {run.key: _list_fitting_counts(plan, run, gpus, memory_gb) for run in runs}
-    busy = _count_busy_gpus(runs, fitting, gpus)
+    for run in plan.missing:
+        if memory_gb and not fitting[run.key]:
+            raise _explain_lack_of_memory(plan, run, gpus, memory_gb)
+    busy = _count_busy_gpus([run for run in runs if fitting[run.key]], fitting, gpus)
 
     counts = {}
     for run in plan.missing:
@@ -215,17 +236,22 @@ def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]
 
 
 def _list_fitting_counts(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float | None) -> list[int]:
-    """Return the GPU counts on which a run fits, in ascending order; raise ConfigError if there are none."""
-    spec = run.spec.training_spec(plan.specs)
-    most = 1 if _is_small(plan, run) else gpus.count
-    counts = _list_even_counts(spec.global_batch_size or INFERENCE_BATCH, spec.bn_batch_size or 1, most)
+    """Return the GPU counts on which a run fits, in ascending order."""
+    counts = _list_possible_counts(plan, run, gpus.count)
     for recomputes in (False, True):
         fitting = [count for count in counts if _fits(plan, run, count, memory_gb, recomputes)]
         if fitting:
             in_whole_nodes = [count for count in fitting if count <= gpus.per_node or count % gpus.per_node == 0]
             return in_whole_nodes or fitting
-    assert memory_gb is not None, "every run fits if the memory size is unknown"
-    raise _explain_lack_of_memory(plan, run, counts[-1], memory_gb)
+    return []
+
+
+def _list_possible_counts(plan: Plan, run: PlannedRun, most: int) -> tuple[int, ...]:
+    """Return the GPU counts, up to `most`, that a run could use if memory were unlimited."""
+    if _is_small(plan, run):
+        return (1,)
+    spec = run.spec.training_spec(plan.specs)
+    return _list_even_counts(spec.global_batch_size or INFERENCE_BATCH, spec.bn_batch_size or 1, most)
 
 
 @cache
@@ -253,11 +279,18 @@ def _describe_need(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) 
     return f"{need}, more than {USABLE_MEMORY:.0%} of {memory_gb:g} GB"
 
 
-def _explain_lack_of_memory(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> ConfigError:
-    remedy = f"use more GPUs, or set HARNESS_DEVICES={workers} and try it with `harness smoke-test`"
+def _explain_lack_of_memory(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float) -> ConfigError:
+    """Return the error for a run that does not fit. Its remedies cover all cells that do not fit."""
+    workers = _list_possible_counts(plan, run, gpus.count)[-1]
+    oversized = find_oversized_cells(plan, gpus, memory_gb)
+    most = max(oversized.needs.values())
+    remedies = [f"use {most} GPUs" if math.isfinite(most) else "use GPUs with more memory"]
+    if oversized.leaves_work:
+        remedies.append(f"leave out all cells that do not fit with {oversized.option}")
+    remedies.append(f"set HARNESS_DEVICES={workers} and try it with `harness smoke-test`")
     if batch := _find_fitting_bn_batch_size(plan, run, workers, memory_gb):
-        remedy += f", or use gradient accumulation with --set schedule.bn_batch_size={batch} (this changes results)"
-    return ConfigError(_describe_need(plan, run, workers, memory_gb), remedy)
+        remedies.append(f"use gradient accumulation with --set schedule.bn_batch_size={batch} (this changes results)")
+    return ConfigError(_describe_need(plan, run, workers, memory_gb), ", or ".join(remedies))
 
 
 def _find_fitting_bn_batch_size(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> int | None:

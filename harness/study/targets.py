@@ -55,6 +55,7 @@ from harness.config.settings.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words, pluralize, print_notice
+from harness.planning.oversized import EXCLUSION_PREFIX
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
 from harness.reporting.findings import read_findings
@@ -103,7 +104,7 @@ class ResolvedStudy:
 
     Attributes:
         table_specs: the runs of the requested tables, and of any other cells that the figures and findings show.
-        patterns: the cells to run, as shell-style patterns; empty for all cells.
+        patterns: the cells to run, as shell-style patterns; empty for all cells. `no-TABLE:CELL` leaves cells out.
         finals: the final table of each search whose trials have ended.
 
     """
@@ -139,9 +140,12 @@ class ResolvedStudy:
     def requested(self) -> list[TableSpec]:
         """Return the experiments, restricted to the cells to run."""
         table_specs = list(map(restrict_to_requested, self.table_specs))
-        if self.patterns:
-            matching = _match_cells(self.patterns, table_specs)
+        exclusions = [one for one in self.patterns if one.startswith(EXCLUSION_PREFIX) and ":" in one]
+        if patterns := [one for one in self.patterns if one not in exclusions]:
+            matching = _match_cells(patterns, table_specs)
             table_specs = [one.with_cells(matching) for one in table_specs]
+        if exclusions:
+            table_specs = _exclude_cells(exclusions, table_specs)
         return [one for one in table_specs if one.cells]
 
     def with_definition(self, experiment: Experiment) -> ResolvedStudy:
@@ -172,6 +176,23 @@ def _match_cells(patterns: Sequence[str], table_specs: Sequence[TableSpec]) -> s
         known |= dict.fromkeys(table_spec.cells)
     if not known:
         raise ConfigError("--cell: no runs are declared for the requested names, so there are no cells to choose from")
+    return _match_names(patterns, list(known))
+
+
+def _exclude_cells(exclusions: Sequence[str], table_specs: Sequence[TableSpec]) -> list[TableSpec]:
+    """Leave out cells by patterns such as `no-table9:byol_*`. They name the table, because tables share cell names."""
+    known = [f"{EXCLUSION_PREFIX}{one.name}:{cell}" for one in table_specs for cell in one.cells]
+    excluded = _match_names(exclusions, known)
+    if excluded.issuperset(known):
+        raise ConfigError(f"--cell: {join_words(exclusions)} would leave no cell")
+    return [
+        one.with_cells([cell for cell in one.cells if f"{EXCLUSION_PREFIX}{one.name}:{cell}" not in excluded])
+        for one in table_specs
+    ]
+
+
+def _match_names(patterns: Sequence[str], known: Sequence[str]) -> set[str]:
+    """Return the names that match any pattern of `--cell`; raise ConfigError if a pattern matches none."""
     matching = set()
     for pattern in patterns:
         matches = fnmatch.filter(known, pattern)
@@ -408,7 +429,8 @@ def read_targets(
             found += its_experiments
             figures += its_figures
     for exclusion in exclusions:
-        left_out = _match_ids(exclusion.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
+        table = exclusion.removeprefix(EXCLUSION_PREFIX).removeprefix("table")
+        left_out = _match_ids(table, table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
         figures = [one for one in figures if FIGURES[one].cells.keys().isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
@@ -477,7 +499,12 @@ def _read_target_file(path: str, importer: Importer) -> Experiment:
 
 
 def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
-    return isinstance(target, str) and target.startswith("no-") and target not in custom and not is_file_name(target)
+    return (
+        isinstance(target, str)
+        and target.startswith(EXCLUSION_PREFIX)
+        and target not in custom
+        and not is_file_name(target)
+    )
 
 
 def _find_custom(target: str, source: Source | None) -> str:

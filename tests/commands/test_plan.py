@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from harness.planning.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_mach
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import to_json_value
+from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder
 from tests.support.messages import mentions, raises_naming
 
@@ -128,6 +130,72 @@ def test_the_setting_that_a_refusal_names_is_the_largest_that_fits(capsys: pytes
     ((setting, batch),) = re.findall(r"(schedule\.\w+)=(\d+)", capsys.readouterr().err)
     assert main([*request, "--set", f"{setting}={batch}"]) == 0
     assert main([*request, "--set", f"{setting}={2 * int(batch)}"]) == 2
+
+
+# On two GPUs, `byol` does not fit in Table 8 but fits in RAFT's Table 1, and no cell of Table 1b fits.
+PARTLY_FITTING = ("8", "1b", "raft1", *IMAGENET, "--seeds", "1")
+TWO_A100 = ("--gpu", "a100", "--gpus", "2")
+
+
+def test_the_printed_command_selects_exactly_the_runs_that_fit(capsys: pytest.CaptureFixture[str]) -> None:
+    data = told(capsys, *PARTLY_FITTING, *TWO_A100)
+    oversized = data["cluster"]["gpus_of_oversized_cells"].keys()
+    fitting = {run["key"] for run in told(capsys, *PARTLY_FITTING)["runs"] if set(run["cells"]) - oversized}
+    assert {"table8:byol", "table1b:byol_50x4"} <= oversized
+    assert "tableraft1:byol" not in oversized
+    assert {run["key"] for run in data["runs"]} == fitting
+
+    assert any(line.endswith(data["command_for_rest"]) for line in printed(capsys, *PARTLY_FITTING, *TWO_A100))
+    _, command, *words = shlex.split(data["command_for_rest"])
+    assert command == "run"
+    assert main([command, *words, "--dry-run", "--runs"]) == 0
+    assert set(re.findall(r"([0-9a-f]{16}) +missing", capsys.readouterr().out)) == fitting
+    rest = told(capsys, *words, *TWO_A100)
+    assert (rest["gpu_hours"], rest["command_for_rest"]) == (data["gpu_hours"], None)
+
+
+@pytest.mark.slow
+def test_a_cell_is_listed_with_the_fewest_gpus_that_it_fits_on(capsys: pytest.CaptureFixture[str]) -> None:
+    request = ("9", "--cell", "byol_50x1,byol_50x2,byol_152x3", *IMAGENET, "--gpu", "a100")
+    needs = told(capsys, *request, "--gpus", "4")["cluster"]["gpus_of_oversized_cells"]
+    assert needs.keys() == {"table9:byol_50x2", "table9:byol_152x3"}
+    lines = printed(capsys, *request, "--gpus", "4")
+    for cell, need in needs.items():
+        assert any(mentions(line, cell, f"{need} GPUs") for line in lines)
+        assert cell in told(capsys, *request, "--gpus", str(need - 1))["cluster"]["gpus_of_oversized_cells"]
+        assert cell not in told(capsys, *request, "--gpus", str(need))["cluster"]["gpus_of_oversized_cells"]
+
+
+def test_the_printed_command_keeps_the_precision_of_the_plan(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARNESS_PRECISION", "float16")
+    assert told(capsys, "8", *IMAGENET, *TWO_A100)["command_for_rest"].startswith("HARNESS_PRECISION=float16 ")
+
+
+@pytest.mark.parametrize("cluster", [("--gpu", "h100"), TWO_A100])
+def test_a_dry_run_takes_the_gpus_of_a_plan(capsys: pytest.CaptureFixture[str], cluster: tuple[str, ...]) -> None:
+    lines = printed(capsys, "8", *IMAGENET, *cluster)
+    assert main(["run", "8", *IMAGENET, "--dry-run", *cluster]) == 0
+    assert capsys.readouterr().out.splitlines() == lines
+
+
+def test_a_real_run_does_not_ignore_the_gpu_of_an_estimate(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", "5b", "--gpu", "a100"]) == 2
+    assert mentions(capsys.readouterr().err, "--gpu", "--dry-run")
+
+
+def test_a_refused_run_or_job_names_the_option_that_runs_the_rest(capsys: pytest.CaptureFixture[str]) -> None:
+    option = shlex.split(told(capsys, "8", *IMAGENET, *TWO_A100)["command_for_rest"])[-2:]
+    with raises_naming(ConfigError, shlex.join(option)):
+        Study("8", profile="imagenet").check(gpu="a100", gpus=2)
+    job = ["run", "8", *IMAGENET, "--submit", "--dry-run", *TWO_A100]
+    assert main(job) == 2
+    refusal = capsys.readouterr()
+    assert shlex.join(option) in refusal.err
+    assert "sbatch" not in refusal.out
+    assert main([*job, *option]) == 0
+    assert "sbatch" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

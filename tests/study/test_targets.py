@@ -67,6 +67,12 @@ def test_a_table_requested_with_its_figure_is_run_completely() -> None:
     assert Study(["figure3a", "16"], seeds=1).resolved.requested == [alone]
 
 
+@pytest.mark.parametrize("exclusion", ["no-table8:byoll", "no-table9:byol", "no-table8:*"])
+def test_an_exclusion_must_leave_out_some_cells_but_not_all(exclusion: str) -> None:
+    with raises_naming(ConfigError, "--cell", exclusion):
+        Study("8", cell=exclusion).status()
+
+
 def test_a_table_without_runs_has_no_cells_to_select() -> None:
     assert "6" not in table_ids()
     assert Study(["6", "10"]).resolved.requested == []
@@ -87,6 +93,8 @@ def test_a_table_without_runs_has_no_cells_to_select() -> None:
         ),
         (["byol"], {"8": ["byol"]}),
         (["byol_10*", "simclr_repro"], {"2a": ["byol_10pct"], "8": ["simclr_repro"]}),
+        (["no-table2a:*", "no-table8:byol"], {"8": ["supervised", "simclr_repro"]}),
+        (["byol*", "no-table2a:*_1pct"], {"2a": ["byol_10pct"], "8": ["byol"]}),
         (["*_1pct"], {"2a": ["supervised_1pct", "simclr_1pct", "byol_1pct"]}),
     ],
 )

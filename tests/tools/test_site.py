@@ -70,7 +70,8 @@ def test_the_reference_explains_every_option(
             main([command, "--help"])
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
         if "(#harness-run)" in section:
-            own = ["--gpus", "--runs"] if command == "plan" else []  # for `run`, they belong to --submit and --dry-run
+            # for `run`, these belong to --submit and --dry-run
+            own = ["--gpu", "--gpus", "--runs"] if command == "plan" else []
             options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]

@@ -49,7 +49,7 @@ TRAININGS = (
     "search byol --over lr=log:0.1:1 --trials 2",
 )
 TABLES = {
-    TABLE: f"run {TABLE} --cell byol,simclr,untrained",
+    TABLE: f"run {TABLE} --cell byol,simclr,untrained,pred_ema_beta1,no-{TABLE}:pred_ema_beta1",
     "table1a-x": "run table1a --name table1a-x",
     "table17-x": f"run table17 --cell byol_baseline,byol_remove_color,byol_crop_only {JITTER} --name table17-x",
 }
