@@ -2,7 +2,7 @@
 table: "5a"
 caption: Choice of the target network (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
-columns: {target: Target, tau: τ}
+columns: {target: Target, tau: τ_base}
 settings: {tau: objective.tau_base}
 rows:
   - {cell: constant, target: Constant random network, tau: 1}

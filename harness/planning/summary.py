@@ -11,6 +11,7 @@ from harness.config.expansion.table_spec import CellSeed, TableSpec, label_row
 from harness.config.experiment.labels import spell_value, title_dataset
 from harness.config.settings.layers import BATCH_SIZE, BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
+from harness.core.formulas import to_plain_text
 from harness.core.text import join_words, pluralize
 from harness.specs.optimizers import peak_learning_rate
 
@@ -36,7 +37,7 @@ class _Cell:
 
     @property
     def method(self) -> str:
-        return label_row(self.table_spec, self.cell_seed.cell)
+        return to_plain_text(label_row(self.table_spec, self.cell_seed.cell))
 
 
 def summarize_experiments(table_specs: Sequence[TableSpec], states: Mapping[str, str]) -> list[str]:

@@ -18,6 +18,7 @@ from markupsafe import Markup
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import is_before_training
 from harness.core.files import write_atomically
+from harness.core.formulas import split_scripts, to_plain_text
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
 from harness.reporting.formats.notes import describe_origin, note_sections
 from harness.reporting.formats.text_table import (
@@ -151,6 +152,8 @@ def _load_templates() -> Environment:
     templates.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
     templates.filters["ours"] = lambda number: typeset_powers(format_our_number(number))
     templates.filters["powers"] = typeset_powers
+    templates.filters["formulas"] = _typeset_formulas
+    templates.filters["plain"] = to_plain_text
     templates.filters["findings_row"] = format_judgement
     templates.filters["image"] = _embed_image
     templates.globals |= {
@@ -164,6 +167,12 @@ def _load_templates() -> Environment:
         "caption_findings": caption_findings,
     }
     return templates
+
+
+def _typeset_formulas(text: str) -> Markup:
+    """Return text as HTML with subscripts and superscripts; `format` and `join` escape everything else."""
+    tagged = Markup("<{0}>{1}</{0}>")
+    return Markup().join(tagged.format(script, piece) if script else piece for piece, script in split_scripts(text))
 
 
 def _read_template(name: str) -> Markup:

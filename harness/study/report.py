@@ -13,11 +13,12 @@ from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
+from harness.core.formulas import to_plain_text
 from harness.core.paths import output_folder, output_root
 from harness.planning.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
-from harness.reporting.formats.markdown import render_markdown
+from harness.reporting.formats.markdown import render_for_terminal
 from harness.reporting.formats.notes import compare_collapses, describe_origin, list_warnings
 from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, list_table_files, locate_file, write_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
@@ -259,7 +260,8 @@ def _warn_of_findings(
 
 
 def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) -> None:
-    report.lines += [f"Warning ({table.layout.name}): {warning}" for warning in list_warnings(table, of_cells)]
+    for warning in list_warnings(table, of_cells):
+        report.lines.append(f"Warning ({table.layout.name}): {to_plain_text(warning)}")
 
 
 def _write_paper_figures(
@@ -305,8 +307,8 @@ def _add_table(report: Report, table: Table, advice: Sequence[str]) -> None:
         report.lines.append(f"to prepare the missing data, run {join_commands(commands)}")
     if report.lines[-1]:
         report.lines.append("")
-    report.lines += render_markdown(table).split("\n")
-    report.lines += [*table.conclusions.values(), *compare_collapses(table)]
+    report.lines += render_for_terminal(table)
+    report.lines += map(to_plain_text, [*table.conclusions.values(), *compare_collapses(table)])
 
 
 def _advise_on_scale(table: Table, table_spec: TableSpec) -> Iterator[str]:

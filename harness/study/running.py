@@ -36,7 +36,7 @@ from harness.planning.plan import (
     total_device_hours,
 )
 from harness.planning.site import Site, check_ray_writable
-from harness.reporting.formats.markdown import render_markdown
+from harness.reporting.formats.markdown import render_for_terminal
 from harness.reporting.formats.table_files import write_table
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
@@ -164,7 +164,7 @@ def _rewrite_tables(resolved: ResolvedStudy, site: Site, say: Say, with_a_seed: 
             with_a_seed.add(name)
             if len(resolved.tables) == 1:
                 selected = narrow_to_selected_cells(resolved, tables).get(name, table)
-                for line in render_markdown(selected).split("\n"):
+                for line in render_for_terminal(selected):
                     say(line)
             say(f"first seed complete; later seeds will update {display_path(folders[name] / table.layout.name)}.md")
 

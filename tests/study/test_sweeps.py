@@ -17,6 +17,7 @@ from harness.config.experiment.definition import find_experiment
 from harness.config.experiment.labels import title_settings
 from harness.config.experiment.naming import complete_name
 from harness.config.site_settings import experiments_folder
+from harness.reporting.figures.drawing import fit_label
 from harness.reporting.winners import find_winners
 from harness.specs.pretraining import PretrainSpec
 from harness.study.encoders.references import resolve_cell
@@ -86,7 +87,7 @@ def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], dr
     assert main(["report", "mine"]) == 0
     (figure,) = drawn_figures
     experiment = find_experiment("mine")
-    titles = title_settings(experiment, experiment.varied)
+    titles = {name: fit_label(title) for name, title in title_settings(experiment, experiment.varied).items()}
     assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
         titles["objective.tau_base"]: [[0.9, 51.5], [0.99, 55.5]],
         titles["optimizer.base_lr"]: [[0.2, 52.5], [0.4, 54.5]],

@@ -13,6 +13,7 @@ from harness.config.find_files import is_file_name
 from harness.config.settings.layers import overlay
 from harness.config.settings.names import FURTHER_VIEWS, VIEWS
 from harness.config.settings.views import read_preset, read_views
+from harness.core.formulas import to_plain_text
 from harness.core.text import escape_controls, join_words, pluralize
 
 _LENGTH_SETTINGS = ("schedule.epochs", "data.dataset")
@@ -28,7 +29,7 @@ def list_scale_notices(table_spec: TableSpec) -> list[str]:
         *_describe_dropped_crops(table_spec),
         *describe_unequal_lengths(table_spec),
     ]
-    return [escape_controls(notice) for notice in dict.fromkeys(notices)]
+    return [escape_controls(to_plain_text(notice)) for notice in dict.fromkeys(notices)]
 
 
 def _describe_unscaled(table_spec: TableSpec) -> Iterator[str]:

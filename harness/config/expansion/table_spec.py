@@ -24,6 +24,7 @@ from harness.config.experiment.labels import (
 )
 from harness.config.settings.layers import BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
+from harness.core.formulas import to_plain_text
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import dataset_facts, describe_copy_difference
@@ -231,7 +232,7 @@ class TableSpec:
                 names[name] = " ".join([str(row[METHOD_COLUMN]), *values])
                 if cell.repeats:
                     names[name] += f", {title_evaluation(self.experiment, cell.evaluation_name, self.evaluations)}"
-        return names
+        return {cell: to_plain_text(name) for cell, name in names.items()}
 
     def name_all_cells(self) -> dict[str, str]:
         """Return a name for each cell that can be understood without the table."""

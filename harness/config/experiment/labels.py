@@ -38,7 +38,7 @@ FILE_TITLES = {
 _SCALE_WORD = re.compile(r"r\d+|\d+ep")  # the network or epochs part of a recipe name
 # the settings whose names do not read well as words
 _SETTING_TITLES = {
-    "objective.tau_base": "τ base",
+    "objective.tau_base": "τ_base",
     "objective.beta": "β",
     "objective.cross_model": "Cross-model weight",
     "objective.name": "Objective",
@@ -172,7 +172,7 @@ def name_cells(
     rows: Mapping[str, Mapping[str, SettingLabel]],
     configs: Mapping[str, EvaluationConfig | None],
 ) -> dict[str, str]:
-    """Return self-contained cell names, such as `BYOL, τ base 0.9`. `rows` comes from `read_row_values`."""
+    """Return self-contained cell names, such as `BYOL, τ_base 0.9`. `rows` comes from `read_row_values`."""
     titles = title_settings(experiment, experiment.varied)
     has_several_rows = len({cell.row for cell in cells if cell.name in rows}) > 1
     names = {}

@@ -29,7 +29,7 @@ VALUE_COLOURS = ("#0072b2", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8e5ec9
 def choose_colour(name: str) -> str:
     """Return the colour of a method as `#rrggbb`, given the name that tables show, such as `SimCLR (repro)`.
 
-    Anything after a comma, colon or opening parenthesis is ignored, so `BYOL, τ base 0.9` is BYOL. The colour depends
+    Anything after a comma, colon or opening parenthesis is ignored, so `BYOL, τ_base 0.9` is BYOL. The colour depends
     only on the name, so two unknown methods may share a colour and need different markers or line styles.
     """
     method = re.split(r"[,:(]", name)[0].strip()

@@ -17,6 +17,7 @@ from matplotlib.lines import Line2D
 from matplotlib.mathtext import MathTextParser
 
 from harness.core.files import write_atomically
+from harness.core.formulas import FORMULA, SCRIPT_SIGNS, Piece, split_scripts
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
 from harness.reporting.formats.latex import cite_source, escape_latex, render_float_notes, restore_raw_latex
 from harness.reporting.formats.table_files import write_bibliography
@@ -106,13 +107,30 @@ def make_figure(width_in: float, height_in: float) -> Figure:
 
 
 def fit_label(label: object) -> str:
-    """Prepare a label for matplotlib: remove citations, and escape formulas that mathtext cannot parse."""
+    """Prepare a label for matplotlib, which knows LaTeX only in formulas, and has no use for citations."""
     text = re.sub(r"[~ ]?\\cite\w*\{.*?\}", "", str(label))
+    fitted = ""
+    for part in FORMULA.split(text):
+        fitted += part if _is_mathtext(part) else "".join(map(_write_mathtext, split_scripts(part)))
+    return fitted
+
+
+def _is_mathtext(formula: str) -> bool:
+    if not FORMULA.fullmatch(formula):
+        return False
     try:
-        MathTextParser("path").parse(text.replace("\n", " "))
+        MathTextParser("path").parse(formula.replace("\n", " "))
     except (ValueError, RecursionError):
-        return text.replace("$", r"\$")
-    return text
+        return False
+    return True
+
+
+def _write_mathtext(piece: Piece) -> str:
+    if not piece.script:
+        return piece.text.replace("$", r"\$")
+    sign = SCRIPT_SIGNS[piece.script]
+    formula = rf"${sign}{{\mathrm{{{piece.text}}}}}$"
+    return formula if _is_mathtext(formula) else _write_mathtext(Piece(sign + piece.text))
 
 
 def add_legend(figure: Figure, lines: Sequence[Line2D]) -> None:

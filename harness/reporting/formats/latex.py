@@ -13,6 +13,7 @@ from pathlib import Path
 
 from harness.config.experiment.labels import is_latex
 from harness.core.errors import ConfigError
+from harness.core.formulas import SYMBOLS
 from harness.core.paths import definitions_root
 from harness.core.text import escape_controls
 from harness.reporting.formats.text_table import (
@@ -300,24 +301,14 @@ def cite_source(source: str) -> str:
 # Text
 
 _MINUS = "\u2212"
-_GREEK = (
-    "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi pi rho sigma tau upsilon phi chi psi "
-    "omega Gamma Delta Theta Lambda Xi Pi Sigma Upsilon Phi Psi Omega"
-)
 _ACCENTS = dict(
     zip("\u0300\u0301\u0302\u0303\u0304\u0306\u0307\u0308\u030a\u030b\u030c\u0327", "`'^~=u.\"rHvc", strict=True)
 )
+_ESCAPED_SUBSCRIPT = re.compile(r"\$(\\[A-Za-z]+)\$\\_([A-Za-z0-9]+)")
 _LETTERS = {"ß": "ss", "ø": "o", "Ø": "O", "æ": "ae", "Æ": "AE", "œ": "oe", "ł": "l", "Ł": "L"}
-
-
-def _look_up_greek(name: str) -> str:
-    case = "SMALL" if name.islower() else "CAPITAL"
-    return unicodedata.lookup(f"GREEK {case} LETTER {name.replace('mbda', 'mda')}")
-
-
 _ESCAPES = {
     **{letter: f"\\{letter}" for letter in "&%$#_{}"},
-    **{_look_up_greek(name): f"$\\{name}$" for name in _GREEK.split()},
+    **{letter: f"$\\{name}$" for name, letter in SYMBOLS.items()},
     **{letter: f"\\{name}{{}}" for letter, name in _LETTERS.items()},
     "\\": "\\textbackslash{}",
     "~": "\\textasciitilde{}",
@@ -328,22 +319,9 @@ _ESCAPES = {
     '"': "''",
     "`": "{`}",  # after ! or ?, it would turn them upside down
     _MINUS: "$-$",
-    "✓": "$\\checkmark$",
     "°": "$^\\circ$",
-    "≈": "$\\approx$",
-    "≠": "$\\neq$",
-    "≤": "$\\leq$",
-    "≥": "$\\geq$",
-    "→": "$\\rightarrow$",
-    "∞": "$\\infty$",
-    "·": "$\\cdot$",
-    "±": "$\\pm$",
-    "\u00d7": "$\\times$",
-    "†": "$\\dagger$",
-    "‡": "$\\ddagger$",
     "§": "\\S{}",
     "\u00b5": "$\\mu$",
-    "\u2113": "$\\ell$",
     "²": "$^2$",
     "³": "$^3$",
     "\u00a0": "~",
@@ -360,12 +338,13 @@ _ESCAPES = {
 def escape_latex(text: str) -> str:
     """Turn any text into ASCII that pdflatex accepts with its default fonts.
 
-    A hyphen that begins a number becomes a minus sign, and 1e-06 becomes a power of ten. A character that the default
-    fonts lack is printed as its code, such as [U+4E2D].
+    A hyphen that begins a number becomes a minus sign, 1e-06 a power of ten, and τ_base a subscript. A character that
+    the default fonts lack is printed as its code, such as [U+4E2D].
     """
     text = unicodedata.normalize("NFC", escape_controls(text))
     text = re.sub(r"(?<![\w.-])-(?=\d)", _MINUS, text)
     escaped = POWER_OF_TEN.sub(_render_power, "".join(map(_escape_letter, text)))
+    escaped = _ESCAPED_SUBSCRIPT.sub(r"$\1_{\\mathrm{\2}}$", escaped)
     # at the beginning of a row, [ and * would be read as arguments of the command that ends the row above
     if escaped.lstrip().startswith(("[", "*")):
         return f"{{}}{escaped}"

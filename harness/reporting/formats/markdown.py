@@ -1,31 +1,43 @@
-"""Render a table and its notes as Markdown that also reads well on a terminal."""
+"""Render a table and its notes as Markdown, and a table in the same layout for a terminal."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
+from harness.core.formulas import split_scripts, to_plain_text
 from harness.core.text import escape_controls
 from harness.reporting.formats.latex import name_cited_works
 from harness.reporting.formats.notes import note_sections
-from harness.reporting.formats.text_table import Column, Entry, legend_lines, list_columns, split_at_point
+from harness.reporting.formats.text_table import Column, legend_lines, list_columns, split_at_point
 from harness.reporting.table import Table
 
 # Characters that would end a cell, or begin a formula, code, emphasis or a link. Harmless uses, as in
-# `tau_base` or `[64, 32]`, are not escaped, because the terminal shows the same text.
+# `tau_base` or `[64, 32]`, are not escaped, so that the source stays readable.
 _MARKUP = re.compile(r"[|$*`~]|\\(?![^\W_])|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
 _COMMAND = re.compile(r"(`harness [\w -]+`)")  # the notes show a command as code
+
+Write = Callable[[str], str]  # prepares a text for a file or for a terminal
 
 
 def render_markdown(table: Table) -> str:
     """Return a table with its caption above and its legend below."""
-    labels, numbers = list_columns(table)
-    columns = [pad_column(column.title, map(_render_entry, column.entries)) for column in labels]
-    columns += [pad_column(column.title, _align_points(column)) for column in numbers]
+    return _render_table(table, escape_markdown)
 
-    paragraphs = [f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}", join_columns(columns)]
+
+def render_for_terminal(table: Table) -> list[str]:
+    """Return the lines of `render_markdown` without the escapes and tags, which a terminal would show."""
+    return _render_table(table, lambda text: escape_controls(to_plain_text(text))).split("\n")
+
+
+def _render_table(table: Table, write: Write) -> str:
+    labels, numbers = list_columns(table)
+    columns = [pad_column(write(column.title), _render_entries(column, write)) for column in labels]
+    columns += [pad_column(write(column.title), _align_points(column, write)) for column in numbers]
+
+    paragraphs = [f"**{write(table.layout.title)}.** {write(table.caption)}", join_columns(columns)]
     if legend := [*legend_lines(table), *_cite_quoted_numbers(table)]:
-        paragraphs.append("  \n".join(map(escape_markdown, legend)))
+        paragraphs.append("  \n".join(map(write, legend)))
     return "\n\n".join(paragraphs) + "\n"
 
 
@@ -50,28 +62,29 @@ def join_columns(columns: Iterable[list[str]]) -> str:
 
 def pad_column(heading: str, texts: Iterable[str]) -> list[str]:
     """Return the heading, the rule and the texts of a column, all of one width."""
-    cells = [escape_markdown(heading), *texts]
+    cells = [heading, *texts]
     width = max(map(len, cells))
     cells.insert(1, "-" * width)
     return [cell.ljust(width) for cell in cells]
 
 
-def _align_points(column: Column) -> list[str]:
+def _align_points(column: Column, write: Write) -> list[str]:
     """Indent numbers so that their decimal points, or the ends of whole numbers and dashes, line up."""
     widths = []
     for entry in column.entries:
         whole, decimals, _ = split_at_point(entry.text)
         stars = "**" if entry.bold else ""
         widths.append(len(stars + (whole or decimals)))
-    texts = map(_render_entry, column.entries)
+    texts = _render_entries(column, write)
     return [" " * (max(widths) - width) + text for text, width in zip(texts, widths, strict=True)]
 
 
-def _render_entry(entry: Entry) -> str:
-    if entry.repeated:
-        return ""
-    text = escape_markdown(entry.text)
-    return f"**{text}**" if entry.bold else text
+def _render_entries(column: Column, write: Write) -> Iterator[str]:
+    for entry in column.entries:
+        if entry.repeated:
+            yield ""
+        else:
+            yield f"**{write(entry.text)}**" if entry.bold else write(entry.text)
 
 
 def render_notes(table: Table) -> str:
@@ -92,6 +105,14 @@ def _escape_block(text: str) -> str:
 
 
 def escape_markdown(text: str) -> str:
-    """Escape text so that Markdown shows it literally, and never as HTML, a link or a formula."""
+    """Typeset the formulas in a text, and escape the rest so that Markdown never reads it as HTML or a link."""
+    markdown = ""
+    for piece, script in split_scripts(text):
+        escaped = _escape_markup(piece)
+        markdown += f"<{script}>{escaped}</{script}>" if script else escaped
+    return markdown
+
+
+def _escape_markup(text: str) -> str:
     text = re.sub(r"&(?=#?\w+;)", "&amp;", escape_controls(text))
     return _MARKUP.sub(r"\\\g<0>", re.sub(r"<(?=\S)", "&lt;", text))

@@ -496,7 +496,7 @@ def _write_caption(table_spec: TableSpec) -> str:
 
 
 def _describe_topic(table_spec: TableSpec) -> str:
-    """Return what an experiment compares, such as `Effect of τ base on BYOL, compared with SimCLR`."""
+    """Return what an experiment compares, such as `Effect of τ_base on BYOL, compared with SimCLR`."""
     experiment = table_spec.experiment
     cells = _list_cells(table_spec)
     titles = {cell.row: "pretrained encoders" if cell.imported else title_row(experiment, cell) for cell in cells}

@@ -28,6 +28,7 @@ from mlflow.entities import Dataset, DatasetInput, InputTag, Metric, Run
 
 from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.core.files import shared_path_exists
+from harness.core.formulas import to_plain_text
 from harness.core.from_dict import from_dict
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
@@ -168,7 +169,7 @@ def build_row(place: Place, results: Results) -> MlflowRow | None:
     }
     scores = _collect_scores(finished, table_spec)
     label = table_spec.row_names.get(cell_seed.cell) or table_spec.paper_names.get(cell_seed.cell)
-    name = f"{label or cell_seed.cell}, seed {cell_seed.seed}"
+    name = f"{to_plain_text(label or cell_seed.cell)}, seed {cell_seed.seed}"
     return MlflowRow(name, cell_seed, STATUS_BY_STATE[state], records, logs, scores, tags)
 
 

@@ -87,3 +87,8 @@ def test_a_markdown_parser_shows_a_note_as_it_is(table: Callable[..., Table], la
     page = MarkdownIt("commonmark").enable("strikethrough").render(render_notes(labelled(table(), label)))
     assert set(re.findall(r"<(\w+)", page)) == {"h1", "h2", "p", "ul", "li"}
     assert f"<li>{label}</li>" in html.unescape(page)
+
+
+def test_a_formula_cannot_smuggle_html_into_markdown(table: Callable[..., Table]) -> None:
+    page = MarkdownIt("commonmark").render(render_notes(labelled(table(), "$x_{<img src=x>}$ [a]$($b)")))
+    assert "<li>x<sub>&lt;img src=x&gt;</sub> [a](b)</li>" in page

@@ -15,6 +15,7 @@ from harness.config.expansion.expand import expand_table
 from harness.config.experiment.definition import find_experiment, saved_names
 from harness.config.experiment.labels import UNTRAINED_TITLE, title_settings
 from harness.planning.plan import run_title
+from harness.reporting.formats.markdown import escape_markdown
 from harness.reporting.formats.text_table import MISSING_TEXT
 from harness.specs.kinds import get_metric
 from harness.study.study import Study
@@ -30,7 +31,8 @@ VALIDATION_TITLE = get_metric("linear_imagenet.valid.top1").title
 
 
 def title_setting(setting: str) -> str:
-    return title_settings(find_experiment("mine"), [setting])[setting]
+    """Return a setting's heading in the Markdown table of the sweep `mine`."""
+    return escape_markdown(title_settings(find_experiment("mine"), [setting])[setting])
 
 
 def report_rows() -> tuple[str, list[list[str]]]:
@@ -281,6 +283,26 @@ def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write_re
     assert f"{FORMULA} &" in latex["tex"]
     assert FORMULA[1:] in latex["numbers.tex"]
     assert not any("textbackslash" in text for text in latex.values())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("labels", [[], [r"--label=tau=$\tau_{\mathrm{base}}$", r"--label=simclr=Theirs $\beta$"]])
+def test_a_subscript_is_typeset_in_every_output(
+    write_record: Callable[..., Record], drawn_figures: list[Figure], labels: list[str]
+) -> None:
+    declare([*SWEEP, *TAU, "--method", "simclr", *labels])
+    finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    study = Study("mine")
+    printed = "\n".join([*study.summarize(study.plan()), *study.report().lines])
+    folder = Path("experiments/mine/laptop")
+    markdown = "".join(path.read_text() for path in folder.rglob("*.md"))
+    page = (folder / "index.html").read_text().partition("<body>")[2].partition("<script")[0]
+    assert "| τ_base " in printed
+    assert "| τ<sub>base</sub> " in markdown
+    assert ">τ<sub>base</sub></th>" in page
+    assert not any("$" in text for text in (printed, markdown, page))
+    assert r"& $\tau_{\mathrm{base}}$ " in (folder / "mine.tex").read_text()
+    assert drawn_figures[0].axes[0].get_xlabel().endswith(r"_{\mathrm{base}}$")
 
 
 @pytest.mark.slow
