@@ -594,7 +594,8 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     """Add the differences from the baseline, and summarise the main differences if there are only a few."""
     experiment = table_spec.experiment
     layout = table.layout
-    names = layout.cell_names() | {UNTRAINED_CELL: "the untrained encoder"}
+    labels = experiment.display.labels
+    names = layout.cell_names() | {UNTRAINED_CELL: labels.get(UNTRAINED_CELL, "the untrained encoder")}
     methods = dict(names)  # a method's name is enough if it is unambiguous
     if layout.row_names:
         methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in table_spec.row_values.items()}
@@ -606,7 +607,8 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     untrained = {(UNTRAINED_CELL, metric): number for metric, number in table.untrained.items()}
     for found in compare_with_baseline(table_spec, table.numbers | untrained):
         cell = found.number.cell
-        difference = replace(found, baseline_name="SimCLR" if which_simclr else baseline_names[found.baseline.cell])
+        name = labels.get(found.baseline.cell, "SimCLR") if which_simclr else baseline_names[found.baseline.cell]
+        difference = replace(found, baseline_name=name)
         differences[cell, found.number.metric] = difference
         if not which_simclr or "byol" in cell.split("_") or cell in layout.custom_rows:
             main.setdefault(cell, difference)

@@ -20,10 +20,11 @@ from harness.config.experiment.labels import (
     title_dataset,
     title_evaluation,
     title_row,
+    title_settings,
     value_to_label,
 )
 from harness.config.settings.layers import BN_BATCH_SIZE
-from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.formulas import to_plain_text
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
@@ -380,6 +381,7 @@ def describe_methods(table_spec: TableSpec) -> list[str]:
 
 def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool = False) -> list[str]:
     """Return a sentence for each setting of the experiment that some of its pretraining runs cannot apply."""
+    experiment = table_spec.experiment
     trained = {one.cell: table_spec.declared[one.cell] for one in table_spec.cell_seeds if one.pretraining}
     cells = [cell for cell in trained.values() if not cell.repeats]
     cell_names = table_spec.run_names if in_users_words else table_spec.row_names
@@ -394,7 +396,7 @@ def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool =
                 names.append(label_row(table_spec, cell.name))
             elif setting in cell.unapplied:
                 names.append(cell_names.get(cell.name, cell.name))
-        word = table_spec.experiment.spell(setting) if in_users_words else shorten_name(setting)
+        word = experiment.spell(setting) if in_users_words else title_settings(experiment, [setting])[setting]
         sentences.append(escape_controls(f"{word} does not apply to {join_words(list(dict.fromkeys(names)))}."))
     return sentences
 

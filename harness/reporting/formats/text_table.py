@@ -408,11 +408,9 @@ def legend_lines(table: Table) -> list[str]:
     layout = table.layout
     lines = [table.description] if layout.custom_caption else []  # a custom caption may omit the setup
     lines += [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
-    if any(map(layout.is_diagnostic, layout.metrics)):
-        limit = COLLAPSED_BELOW_SPREAD
-        lines.append(
-            f"Output std: normalised standard deviation of the projections (1 is healthy, < {limit} collapsed)."
-        )
+    for metric in filter(layout.is_diagnostic, layout.metrics):
+        scale = f"1 is healthy, < {COLLAPSED_BELOW_SPREAD} collapsed"
+        lines.append(f"{layout.metric_title(metric)}: normalised standard deviation of the projections ({scale}).")
     if layout.has_paper:  # the caption of a sweep says that its encoders are imported
         names = layout.name_encoders(table.imported_cells)
         lines += [f"{name}: an imported encoder, not trained here." for name in names]
@@ -430,7 +428,7 @@ def _name_metrics(table: Table) -> Iterator[str]:
         return
     groups_by_metric = defaultdict[str, list[str]](list)
     for group in table.layout.groups.values():
-        groups_by_metric[get_metric(group.metrics[0]).title].append(group.title)
+        groups_by_metric[table.layout.metric_title(group.metrics[0])].append(group.title)
     parts = [f"{metric}: {', '.join(titles)}" for metric, titles in groups_by_metric.items() if titles != [metric]]
     if parts:
         yield f"{'; '.join(parts)}."

@@ -41,7 +41,8 @@ def adapt_papers_layout(table_spec: TableSpec) -> TableLayout | None:
     if added and layout.groups:  # an added cell belongs to no column group
         return None
 
-    layout = replace(layout, rows=_label_rows(layout, table_spec, added))
+    rows = _label_rows(layout, table_spec, added)
+    layout = replace(layout, rows=rows, citations=_relabel_citations(layout, rows))
     if layout.shows_collapse and UNTRAINED_CELL in table_spec.cells:
         layout = _add_evidence_of_collapse(layout, table_spec)
     if table_spec.custom_cells:
@@ -87,6 +88,16 @@ def _label_rows(layout: TableLayout, table_spec: TableSpec, added: Sequence[str]
         if cell in labels:
             rows[place] = {**row, layout.first_column: labels[cell]}
     return tuple(rows)
+
+
+def _relabel_citations(layout: TableLayout, rows: Sequence[TableRow]) -> dict[str, tuple[str, ...]]:
+    """Return the citations by the labels that `rows`, which begin with the paper's rows, have now."""
+    column = layout.first_column
+    citations = {}
+    for label, keys in layout.citations.items():
+        labels = [str(new[column]) for old, new in zip(layout.rows, rows, strict=False) if old.get(column) == label]
+        citations |= dict.fromkeys(labels or [label], keys)
+    return citations
 
 
 def _add_evidence_of_collapse(layout: TableLayout, table_spec: TableSpec) -> TableLayout:

@@ -16,10 +16,15 @@ from harness.config.experiment.definition import find_experiment, saved_names
 from harness.config.experiment.labels import UNTRAINED_TITLE, title_settings
 from harness.planning.plan import run_title
 from harness.reporting.formats.markdown import escape_markdown
-from harness.reporting.formats.text_table import MISSING_TEXT
+from harness.reporting.formats.text_table import MISSING_TEXT, legend_lines
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
+from harness.study.report import build_tables
 from harness.study.study import Study
 from harness.tracking.records import Record
+from harness.tracking.results import Results
+from tests.reporting.conftest import layout_of
 from tests.support.messages import mentions
 from tests.support.sweeps import declare, finish, saved_file
 from tests.support.tiers import soak_except
@@ -33,6 +38,11 @@ VALIDATION_TITLE = get_metric("linear_imagenet.valid.top1").title
 def title_setting(setting: str) -> str:
     """Return a setting's heading in the Markdown table of the sweep `mine`."""
     return escape_markdown(title_settings(find_experiment("mine"), [setting])[setting])
+
+
+def build_only_table(study: Study) -> Table:
+    (table,) = build_tables(study.resolved, Results(), PreparedDatasets()).values()
+    return table
 
 
 def report_rows() -> tuple[str, list[list[str]]]:
@@ -379,3 +389,19 @@ def test_methods_that_are_trained_for_different_times_say_so() -> None:
     names = expand_table("mine", "laptop").row_names
     assert mentions(names["byol_r50_300ep"], "BYOL", "epochs", 40)
     assert mentions(names["simclr_r50_1000ep"], "SimCLR", "epochs", 80)
+
+
+def test_the_notes_below_a_sweep_use_its_labels() -> None:
+    declare([*SWEEP, *TAU, "--method", "simclr", "--label", "tau=Decay", "--label", "simclr=Theirs"])
+    assert any(mentions(line, "Decay", "Theirs") for line in legend_lines(build_only_table(Study("mine"))))
+
+
+def test_the_notes_and_differences_of_a_papers_table_use_its_labels() -> None:
+    table = build_only_table(Study("5b", labels={"pretrain.spread": "Width", "simclr": "Theirs"}))
+    assert any(line.startswith("Width") for line in legend_lines(table))
+    assert {difference.baseline_name for difference in table.differences.values()} == {"Theirs"}
+
+
+def test_a_relabelled_row_keeps_its_citation() -> None:
+    table = build_only_table(Study("extras", labels={"group_norm": "GN"}))
+    assert table.layout.citations == dict.fromkeys(["GN", *layout_of("extras").citations], ("richemond2020",))
