@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import quote, urlsplit
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.core.formulas import to_plain_text
+from harness.core.formulas import split_scripts
 from harness.reporting.figures.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
 from harness.reporting.formats.text_table import format_signs
 from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
@@ -276,7 +276,7 @@ def _describe_cells(
                 continue
             known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
             described[f"{table_spec.table}:{cell}"] = {
-                "name": to_plain_text(names[cell]) + format_signs(count_marks(seeds), known),
+                "name": split_scripts(names[cell] + format_signs(count_marks(seeds), known)),
                 "colour": colours[cell],
                 "keys": keys,
             }

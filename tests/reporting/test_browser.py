@@ -332,6 +332,14 @@ def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
     assert page.browser.run("document.querySelectorAll('img').length") == 0
 
 
+def test_the_legend_of_the_curves_has_the_subscripts_of_a_label(page: Opened, tmp_path: Path) -> None:
+    table = find_table(page.report, "5b")
+    rows = ({**table.layout.rows[0], "label": "$x_{low}$"}, *table.layout.rows[1:])
+    table = replace(table, layout=replace(table.layout, rows=rows))
+    page.browser.open(write_page(replace(page.report, tables=(table,)), tmp_path))
+    assert page.browser.run("document.querySelector('.key sub').textContent") == "low"
+
+
 def test_injected_scripts_are_blocked(page: Opened, tmp_path: Path) -> None:
     spoilt = tmp_path / "index.html"
     spoilt.write_text(page.file.read_text().replace("</body>", "<script>document.title = 'owned'</script></body>"))

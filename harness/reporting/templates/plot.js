@@ -75,11 +75,11 @@ function drawPlot(lines, title, logarithmic) {
     ...lines.map((line) => {
       const corners = line.points.map(([epoch, value]) => `${x(epoch)},${y(value)}`);
       // the last point is repeated, because a line of one point would be invisible
-      return shape("polyline", { ...line.stroke, points: [...corners, corners.at(-1)].join(" ") }, shape("title", {}, line.name));
+      return shape("polyline", { ...line.stroke, points: [...corners, corners.at(-1)].join(" ") }, shape("title", {}, line.name.textContent));
     }));
 }
 
-/** Return a plot with its controls. Each entry has a name, a colour and the keys of its runs; checkboxes in the legend select the entries. */
+/** Return a plot with its controls. Each entry has an element with its name, a colour and the keys of its runs; checkboxes in the legend select the entries. */
 function overlay(entries) {
   const styles = strokes(entries);
   const titles = curves.titles.filter((title) => entries.some(({ keys }) => keys.some((key) => curves.lines[key][title])));
@@ -131,8 +131,9 @@ function cellPlots(cells) {
     sharing.set(runs, [...(sharing.get(runs) || []), cell]);
   }
   const entries = [...sharing].map(([runs, [cell, ...others]]) => ({
-    name: (severalTables ? `Table ${tableOf(cell)}: ` : "") + curves.cells[cell].name +
-      (others.length ? ` (and ${others.length} more with the same pretraining run)` : ""),
+    name: make("span", {}, severalTables ? `Table ${tableOf(cell)}: ` : "",
+      ...curves.cells[cell].name.map(([text, script]) => (script ? make(script, {}, text) : text)),
+      others.length ? ` (and ${others.length} more with the same pretraining run)` : ""),
     colour: curves.cells[cell].colour,
     keys: runs.split(" "),
   }));
@@ -142,7 +143,7 @@ function cellPlots(cells) {
 /** Return the plot of a cell's seeds in a list, which is empty if the cell has no curves. */
 function seedPlots(cell) {
   const seeds = Object.entries(curves.cells[cell]?.keys || {});
-  const entries = seeds.map(([seed, key]) => ({ name: `seed ${seed}`, colour: curves.cells[cell].colour, keys: [key] }));
+  const entries = seeds.map(([seed, key]) => ({ name: make("span", {}, `seed ${seed}`), colour: curves.cells[cell].colour, keys: [key] }));
   return entries.length ? [overlay(entries)] : [];
 }
 
