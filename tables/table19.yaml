@@ -1,9 +1,9 @@
 # The layout of Table 19 and the paper's numbers, by cell and metric.
 table: "19"
-caption: Variants between BYOL and SimCLR (300 epochs, linear evaluation on ImageNet)
+caption: Variants between BYOL and SimCLR, with and without a stop gradient (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
 columns: {label: Method, predictor: Predictor, target: Target, beta: β}
-beside_paper: {wide: true}
+wide: true
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: moving average, beta: 0}
   - {cell: pred_ema_beta1, label: BYOL + negatives, predictor: true, target: moving average, beta: 1}

@@ -143,7 +143,10 @@ def _wrap_heading(column: Column) -> list[str]:
 def _render_heading(column: Column, alignment: str) -> str:
     lines = [escape_latex(line) for line in _wrap_heading(column)]
     stacked = "\\\\".join(lines)
-    return f"\\shortstack[{alignment}]{{{stacked}}}" if len(lines) > 1 else stacked
+    if len(lines) < 2:
+        return stacked
+    # \shortstack would space the lines by their letters, so that neighbouring headings would not line up
+    return f"\\begin{{tabular}}[b]{{@{{}}{alignment}@{{}}}}{stacked}\\end{{tabular}}"
 
 
 def _render_upper_headings(columns: Sequence[Column]) -> list[str]:

@@ -405,3 +405,8 @@ def test_the_notes_and_differences_of_a_papers_table_use_its_labels() -> None:
 def test_a_relabelled_row_keeps_its_citation() -> None:
     table = build_only_table(Study("extras", labels={"group_norm": "GN"}))
     assert table.layout.citations == dict.fromkeys(["GN", *layout_of("extras").citations], ("richemond2020",))
+
+
+@pytest.mark.parametrize(("profile", "is_wide"), [("laptop", True), ("imagenet", False)])
+def test_table_5b_takes_both_columns_only_with_the_column_for_output_std(profile: str, is_wide: bool) -> None:
+    assert build_only_table(Study("5b", profile=profile)).shape.wide == is_wide
