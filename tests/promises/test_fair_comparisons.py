@@ -130,7 +130,7 @@ def test_a_probe_that_trains_on_the_validation_split_has_only_test_scores(capsys
     assert {(cell, metric) for cell, metric, _ in list_numbers("open")} == {(cell, RAFT_TOP1) for cell in cells}
     assert not harness.results("open")["metric"].str.contains(".valid.", regex=False).any()
     capsys.readouterr()
-    assert main(["export", "all:best"]) == 2
+    assert main(["export", "open:best"]) == 2
     assert mentions(capsys.readouterr().err, "train+valid")
 
     run_here(*sweep, "--evaluate", "knn_imagenet", "--evaluate", "linear_raft", "--name", "both")
