@@ -12,7 +12,9 @@ image_size: 64   # for transfer: synthetic images are about 72 px wide, and thei
 precision: float32   # CPUs only emulate bfloat16
 notes:   # why rows are equal, trivial or collapsed; docs/results has the experiments
   1b: &networks All depths use the same tiny ResNet, and widths above 2 are reduced to 2, so some rows are identical.
-  2a: &labels On the digits, 1 % of the labels is about one image per class.
+  2a: &labels >-
+    On the digits, 1 % of the labels is about one image per class. With less than 10 %, all rows train for 300 epochs instead of 30, which
+    gives every run at least 100 steps.
   2b: *networks
   "3": >-
     The synthetic datasets show stripes or shapes, with 5 classes and 50 test images, and the encoders were pretrained only on
@@ -136,6 +138,10 @@ own:
     schedule.epochs: {value: 400}   # 400 epochs of 150 images are 468 steps
   simclr_r50_1000ep_places365:
     schedule.epochs: {value: 400}
+  finetune_semi: &few_labels   # 30 epochs would be only 10 to 51 steps; chosen for all methods together (docs/results/README.md)
+    epochs: {value: [300], when: &few {data.train: [simclr-1, balanced-1, balanced-2, balanced-5], steps: null}}
+    learning_rates: {value: [0.05, 0.2, 0.8], when: *few}
+  finetune_imagenet: *few_labels
   linear_places365:
     epochs: {value: 200}   # 200 epochs of 120 images are 187 steps
   linear_raft:

@@ -21,6 +21,13 @@ Write = Callable[[str], None]
 RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
 
 
+@pytest.mark.parametrize("table", ["2a", "2b", "fractions"])
+def test_fine_tuning_on_few_digits_trains_for_at_least_100_steps(table: str) -> None:
+    """Shorter runs compare how fast the encoders adapt, not how well (docs/results/README.md)."""
+    cell_seeds = expand_table(table, "laptop").cell_seeds
+    assert min(candidate.updates for one in cell_seeds for candidate in one.candidates) >= 100
+
+
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
 def test_single_gpu_profiles_adapt_the_probe_except_in_raft_tables(profile: str) -> None:
     probe, raft = (expand_table(table, profile, 1, "byol").cell_seeds[0].evaluation for table in ("5b", "raft1"))
