@@ -93,7 +93,7 @@ def _label_rows(layout: TableLayout, table_spec: TableSpec, added: Sequence[str]
 def _relabel_citations(layout: TableLayout, rows: Sequence[TableRow]) -> dict[str, tuple[str, ...]]:
     """Return the citations by the labels that `rows`, which begin with the paper's rows, have now."""
     column = layout.first_column
-    citations = {}
+    citations: dict[str, tuple[str, ...]] = {}
     for label, keys in layout.citations.items():
         labels = [str(new[column]) for old, new in zip(layout.rows, rows, strict=False) if old.get(column) == label]
         citations |= dict.fromkeys(labels or [label], keys)
