@@ -36,7 +36,7 @@ from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
 from tests.support.messages import mentions, raises_naming
 
-TOP1, VALIDATION = "linear_imagenet.top1", "linear_imagenet.valid.top1"
+TOP1, VALIDATION = "linear.top1", "linear.valid.top1"
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
 
 
@@ -218,7 +218,7 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
     """Check that only the best of the trained cells has test results, unless the user wants all."""
     frame = harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.5, 0.75]}, test=test)
     found = frame.pivot_table("value", "cell", "metric")
-    for metric in (TOP1, "linear_imagenet.top5"):
+    for metric in (TOP1, "linear.top5"):
         assert set(found[metric].dropna().index) == {*tested, "untrained"}
     assert found[VALIDATION].count() == 3
 

@@ -19,6 +19,7 @@ from harness.reporting.explain import (
     format_results,
     format_tree,
     list_remarks,
+    show_names,
     summarize_run,
 )
 from harness.study.encoders.references import resolve_cell, resolve_run_key
@@ -60,7 +61,8 @@ def explain(address: str, profile: str | None, json: bool, details: bool) -> int
         facts = _read_run(resolve_run_key(address, profile, site.runs), site)
         if json:
             return print_json(facts)
-        print_lines(format_tree(facts if details else _select_main_facts(facts, site), 0))
+        shown = show_names(facts)
+        print_lines(format_tree(shown if details else _select_main_facts(shown, site), 0))
     if not details:
         print_lines(["", "--details shows all settings, and everything that was recorded"])
     return 0

@@ -21,6 +21,7 @@ from harness.reporting.frame import (
 from harness.reporting.requested import limit_seeds
 from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import find_metric
+from harness.specs.metric_names import shown_name
 from harness.specs.metrics import is_test_metric
 from harness.tracking.accepted_code import describe_acceptance
 from harness.tracking.inputs import OUTDATED
@@ -101,7 +102,7 @@ def format_results(explained: dict[str, Any]) -> Iterator[str]:
     yield f"{explained['cell']} with the {explained['profile']} profile"
     for seed in explained["seeds"]:
         *_, last = seed["runs"].values()
-        numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
+        numbers = [f"{shown_name(name)} {value:g}" for name, value in last.get("results", {}).items()]
         facts = dict.fromkeys([*(numbers or [seed["state"]]), *seed["marks"]])
         yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(facts)}"
 
@@ -147,7 +148,24 @@ def format_details(explained: dict[str, Any]) -> Iterator[str]:
         yield f"seed {seed['seed']}: {', '.join(state_and_marks)}"
         for role, run in seed["runs"].items():
             yield f"  {role}"
-            yield from format_tree(run, 2)
+            yield from format_tree(show_names(run), 2)
+
+
+def show_names(run: dict[str, Any]) -> dict[str, Any]:
+    """Return the facts of a run with the shown names of its metrics, to be printed as text."""
+    shown = dict(run)
+    if "results" in run:
+        shown["results"] = {shown_name(name): value for name, value in run["results"].items()}
+    if "flags" in run:
+        shown["flags"] = {_show_flag(flag): is_set for flag, is_set in run["flags"].items()}
+    if metric := run.get("selection", {}).get("metric"):
+        shown["selection"] = run["selection"] | {"metric": shown_name(metric)}
+    return shown
+
+
+def _show_flag(flag: str) -> str:
+    mark, dot, metric = flag.partition(".")
+    return mark + dot + shown_name(metric)
 
 
 def format_tree(value: dict[str, Any], depth: int) -> Iterator[str]:

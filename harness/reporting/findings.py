@@ -19,6 +19,7 @@ from harness.reporting.formats.markdown import escape_markdown, join_columns, pa
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.statistics import INTERVAL_NAME, CellNumber, Difference, Verdict, qualify_verdict
 from harness.reporting.table import Table
+from harness.specs.metric_names import shown_name
 
 HEADINGS = ("Finding", "Section", "Table", "Published", "Ours", INTERVAL_NAME, "Seeds", "Verdict")
 CSV_COLUMNS = (
@@ -228,7 +229,7 @@ def render_findings_csv(judgements: Sequence[Judgement]) -> str:
             "seeds": judgement.seeds,
             "verdict": judgement.verdict,
             "cells": " ".join(finding.cells),
-            "metric": judgement.metric,
+            "metric": shown_name(judgement.metric),
         }
         if difference := judgement.difference:
             low, high = difference.interval or (None, None)

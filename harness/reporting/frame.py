@@ -15,6 +15,7 @@ from harness.config.settings.names import shorten_name
 from harness.specs.datasets import dataset_facts
 from harness.specs.diagnosis import LAST_REPORTS
 from harness.specs.kinds import find_metric, get_metric
+from harness.specs.metric_names import shown_name
 from harness.specs.metrics import (
     CLASSIFIER_SCORES,
     GRID_EDGE_FLAG,
@@ -63,7 +64,7 @@ def tabulate_results(
         if metrics:
             names += metrics.get(cell, ())
         else:
-            names += [*list_reported_metrics(seeds, results), *table_spec.experiment.display.metrics]
+            names += [*list_reported_metrics(seeds, results), *table_spec.experiment.display.added_metrics]
         names = [name for name in dict.fromkeys(names) if name]
         for cell_seed in seeds:
             rows += [{"experiment": table_spec.name, **row} for row in tabulate_seed(cell_seed, results, names)]
@@ -181,17 +182,15 @@ def tabulate_with_settings(table_specs: Sequence[TableSpec], results: Results) -
     for table_spec in table_specs:
         settings = {cell: _list_settings(table_spec, cell, swept) for cell in table_spec.cell_settings}
         frame = tabulate_results(table_spec, results)
-        if table_spec.has_chosen_data:
-            frame["metric"] = frame["metric"].map(drop_imagenet)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     frame = pd.concat(frames, ignore_index=True)
     first = ["cell", "seed", *swept.values(), "metric", "value"]
     return frame.reindex(columns=list(dict.fromkeys([*first, *frame.columns])))
 
 
-def drop_imagenet(metric: str) -> str:
-    """Return the name that a metric has on data that the user chose: `knn.top1` for `knn_imagenet.top1`."""
-    return metric.replace("_imagenet.", ".", 1)
+def show_metric_names(frame: pd.DataFrame) -> pd.DataFrame:
+    """Return a frame for the user, with shown names in its `metric` column."""
+    return frame.assign(metric=frame["metric"].map(shown_name))
 
 
 def _name_swept_columns(table_specs: Sequence[TableSpec]) -> dict[str, str]:

@@ -76,7 +76,6 @@ class Table:
         untrained_probes: the cells that probe an untrained encoder.
         scale_note: how data, epochs or other settings differ from the paper's; empty if they do not.
         datasets: the paper's dataset and ours, for each cell of a paper's table that is evaluated on other data.
-        has_chosen_data: whether the user has chosen the dataset.
         used_values: the settings that our runs used instead of those in the row's labels, by cell and column.
         varied_settings: the settings in which the runs of the cells differ, with their values by cell.
         replaced: for each cell, the settings that the profile changed and that the notes must mention.
@@ -105,7 +104,6 @@ class Table:
     untrained_probes: frozenset[str] = frozenset()
     scale_note: str = ""
     datasets: Mapping[str, ReplacedSetting] = field(default_factory=dict)
-    has_chosen_data: bool = False
     used_values: Mapping[tuple[str, str], Any] = field(default_factory=dict)
     varied_settings: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     replaced: Mapping[str, tuple[ReplacedSetting, ...]] = field(default_factory=dict)
@@ -340,7 +338,7 @@ def build_table(
             if (UNTRAINED_CELL, metric) in measured and not metric.startswith(PRETRAIN_METRIC_PREFIX):
                 untrained[metric] = measured[UNTRAINED_CELL, metric]
 
-    table = Table(layout, table_spec.profile, numbers, untrained, has_chosen_data=table_spec.has_chosen_data)
+    table = Table(layout, table_spec.profile, numbers, untrained)
     table = _add_settings(table, table_spec)
     table = _add_runs(table, table_spec, results)
     if table_spec.experiment.display.baseline:

@@ -11,6 +11,7 @@ from harness.config.experiment.cells import BEST_CELL, is_before_training
 from harness.config.experiment.labels import lower_heading, title_row, title_settings
 from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
+from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
 
 
@@ -20,7 +21,7 @@ def require_validation_scores(table_spec: TableSpec, cells: Collection[str], cho
         config = cell_seed.evaluation_config
         if config is None or cell_seed.cell not in cells or cell_seed.validation_metric:
             continue
-        problem = f"{cell_seed.test_metric} has no validation score to choose {choice}"
+        problem = f"{shown_name(cell_seed.test_metric)} has no validation score to choose {choice}"
         if config.has_validation:
             problem += f", because it trains on {cell_seed.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"

@@ -90,7 +90,7 @@ def test_only_the_notes_mention_the_edge_of_an_untrained_encoders_probe(
 
 @pytest.mark.usefixtures("marked_home")
 def test_each_seed_has_its_own_mark_in_python() -> None:
-    rows = harness.results("table5b").query("cell == 'byol' and metric == @TOP1").set_index("seed")
+    rows = harness.results("table5b").query("cell == 'byol' and metric == 'linear.top1'").set_index("seed")
     marks = []
     for _, row in rows.iterrows():
         marks.append([name for name in CAUSES if row[name]])
@@ -115,7 +115,7 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     write_record(cell_seed.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
     monkeypatch.setattr("harness.reporting.explain.dataset_facts", lambda _name: SimpleNamespace(classes=classes))
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
-    assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]
+    assert list(rows["trivial"][["linear.top1", "linear.top5"]]) == [False, True]
     assert main(["explain", "table5b:simclr:0", "--json"]) == 0
     (seed,) = json.loads(capsys.readouterr().out)["seeds"]
     assert ("trivial" in seed["marks"]) == trivial

@@ -142,7 +142,7 @@ def test_the_notebook_at_laptop_scale(notebook: dict[str, Any]) -> None:
     execute_cells(notebook, *list(CODE)[list(CODE).index("install") + 1 :])
     table, curves, published_table, published_curves = notebook["shown"]
     numbers = pd.read_csv(notebook["built"] / "supporting" / "table5b.details.csv")
-    ours = numbers[numbers["metric"] == "linear_imagenet.top1"].set_index("cell")["ours"].dropna()
+    ours = numbers[numbers["metric"] == "linear.top1"].set_index("cell")["ours"].dropna()
     assert set(ours.index) - {"untrained"} == {"byol", "simclr", "nopred_ema_beta0"}
     assert re.search(rf"BYOL .*{ours['byol']:.1f}.*72\.5", table)
     assert mentions(published_table, "CIFAR-10", 49.7)

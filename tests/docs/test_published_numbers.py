@@ -99,7 +99,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
 
     def read_column(table: str, column: str) -> dict[str, float]:
         (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/supporting/{table}.details.csv")
-        rows = [row for row in csv.DictReader(path.read_text().splitlines()) if row["metric"] == "linear_imagenet.top1"]
+        rows = [row for row in csv.DictReader(path.read_text().splitlines()) if row["metric"] == "linear.top1"]
         return {row["cell"]: float(row[column]) for row in rows if row[column]}
 
     def compute_findings(column: str) -> list[str]:
@@ -125,7 +125,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
 
     def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
         results = harness.results(table, profile="cpu-evening", seeds=1, source=RESULTS / "cpu-evening.json.gz")
-        validation = results.query("metric == 'linear_imagenet.valid.top1'").dropna(subset="value")
+        validation = results.query("metric == 'linear.valid.top1'").dropna(subset="value")
         top1 = {row.cell: round(row.value, 1) for row in validation.itertuples()}
         found = []
         for cell, score in top1.items():
@@ -150,7 +150,7 @@ def test_every_seed_on_photographs_is_published() -> None:
     top1: dict[str, dict[int, float]] = {}
     for name in ("cpu-evening", "cpu-evening-seeds"):
         results = harness.results("17", "21", profile="cpu-evening", seeds=3, source=RESULTS / f"{name}.json.gz")
-        for row in results.query("metric == 'linear_imagenet.top1'").dropna(subset="value").itertuples():
+        for row in results.query("metric == 'linear.top1'").dropna(subset="value").itertuples():
             top1.setdefault(row.cell, {})[row.seed] = row.value
     del top1["untrained"], top1["byol"]  # Table 21's name for Table 17's baseline
     assert len(top1) == 6
@@ -169,7 +169,7 @@ def test_the_sweep_of_the_projectors_learning_rate() -> None:
         row = [multiplier]
         for method in ("byol", "simclr"):
             own = values[f"{method}-projector_lr_multiplier{multiplier}"]
-            row += [f"{own['linear_imagenet.valid.top1']:.1f}", f"{own['pretrain.effective_rank']:.1f}"]
+            row += [f"{own['linear.valid.top1']:.1f}", f"{own['pretrain.effective_rank']:.1f}"]
         assert f"| {' | '.join(row)} |" in page
 
 
@@ -186,7 +186,7 @@ def test_the_probes_of_the_encoders_from_lightlys_parts() -> None:
 @pytest.mark.usefixtures("own_checkout")
 def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -> None:
     results = harness.results("conv4", source=RESULTS / "conv4.json.gz")
-    top1 = results[results.metric == "linear_imagenet.top1"].set_index("cell").value
+    top1 = results[results.metric == "linear.top1"].set_index("cell").value
     assert abs(top1["simclr_variant"] - 60.43) < 1.5
     assert mentions(read_rows(CHECKOUT / "docs" / "benchmarks.md"), *(f"{value:.2f}" for value in top1))
     assert mentions(read_rows(CHECKOUT / "README.md"), f"{top1['simclr_variant']:.2f}")

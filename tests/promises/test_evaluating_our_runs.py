@@ -21,7 +21,7 @@ from tests.support.tiers import soak_except
 pytestmark = pytest.mark.slow
 TRAINING = "run byol --name mine --snapshot-every 20"
 ON_PHOTOS = f"--data {IMAGES} --set batch_size=32"
-TOP1 = "linear_imagenet.top1"
+TOP1 = "linear.top1"
 USES = {
     "final": ["evaluate mine --evaluate knn --name later"],
     "snapshots": ["evaluate mine@all --name later"],

@@ -20,6 +20,7 @@ from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.public_commands import read_table, run_here, write_jpeg_digits
 from tests.support.sweeps import declare, finish
+from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID
 
 pytestmark = pytest.mark.usefixtures("project")
 TOP1 = "linear_imagenet.top1"
@@ -51,8 +52,8 @@ def test_wrong_test_labels_change_only_the_test_result() -> None:
         run_here("byol_r50_300ep", *RATES, *short, "--data", f"./{name}", "--name", name)
     right, wrong = (read_table(name).set_index(["metric", "cell"])["ours"] for name in ("right", "wrong"))
     assert right.index.equals(wrong.index), "the rows must have the same order, and the same one must have won"
-    assert right["linear.valid.top1"].equals(wrong["linear.valid.top1"])
-    assert (wrong["linear.top1"] < right["linear.top1"]).all()
+    assert right[SHOWN_VALID].equals(wrong[SHOWN_VALID])
+    assert (wrong[SHOWN_TOP1] < right[SHOWN_TOP1]).all()
 
 
 @pytest.mark.slow
@@ -61,12 +62,12 @@ def test_only_the_best_cell_shows_its_test_result(write_record: Callable[..., Re
     low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
     finish(write_record, "mine", {low: 50.0, high: 80.0})
     assert main(["report", "mine"]) == 0
-    assert list_numbers("mine") == [(low, VALID_TOP1, 50.5), (high, VALID_TOP1, 80.5)], "nothing has won yet"
+    assert list_numbers("mine") == [(low, SHOWN_VALID, 50.5), (high, SHOWN_VALID, 80.5)], "nothing has won yet"
     finish(write_record, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
     assert main(["report", "mine"]) == 0
     numbers = list_numbers("mine")
-    assert [value for _, metric, value in numbers if metric == VALID_TOP1] == [50.5, 70.5, 60.5, 80.5]
-    assert [number for number in numbers if number[1] == TOP1] == [(high, TOP1, 81.5)]
+    assert [value for _, metric, value in numbers if metric == SHOWN_VALID] == [50.5, 70.5, 60.5, 80.5]
+    assert [number for number in numbers if number[1] == SHOWN_TOP1] == [(high, SHOWN_TOP1, 81.5)]
 
 
 @pytest.mark.slow
@@ -135,7 +136,7 @@ def test_a_probe_that_trains_on_the_validation_split_has_only_test_scores(capsys
 
     run_here(*sweep, "--evaluate", "knn_imagenet", "--evaluate", "linear_raft", "--name", "both")
     trained = harness.results("both").dropna(subset=["value", "optimizer.base_lr"]).set_index("optimizer.base_lr")
-    best = trained.query("metric == 'knn_imagenet.valid.top1'")["value"].idxmax()
+    best = trained.query("metric == 'knn.valid.top1'")["value"].idxmax()
     assert list(trained.query("metric == @RAFT_TOP1").index) == [best]
 
 
@@ -163,7 +164,9 @@ def test_each_winner_meets_the_winner_of_the_baseline(write_record: Callable[...
 
 
 def test_the_interval_of_the_published_runs_matches_the_paired_t_test() -> None:
-    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz").query("metric == @TOP1")
+    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz").query(
+        "metric == 'linear.top1'"
+    )
     byol, simclr = (results[results["cell"] == cell] for cell in ("byol", "simclr"))
     interval = stats.ttest_rel(byol["value"], simclr["value"]).confidence_interval()
     assert byol["seed_difference"].tolist() == pytest.approx(byol["value"].to_numpy() - simclr["value"].to_numpy())

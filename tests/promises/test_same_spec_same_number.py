@@ -32,7 +32,7 @@ def test_a_plan_has_the_recorded_keys(profile: str) -> None:
 def test_the_published_runs_are_still_found() -> None:
     results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz")
     assert set(results["state"]) == {"done"}
-    means = results.query("metric == 'linear_imagenet.top1'").groupby("cell")["value"].mean()
+    means = results.query("metric == 'linear.top1'").groupby("cell")["value"].mean()
     assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/quickstart.md
 
 

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.ray, pytest.mark.ffcv, pytest.mark.timeout(1200)]
 
 TABLE = ("table5b", "--seeds", "1")
 BUILT = "tables/built/laptop"
-TOP1 = "linear_imagenet.top1"
+TOP1 = "linear.top1"
 COLLAPSING = "nopred_online_beta0"
 DIVERGING = "wild"
 # In points of accuracy. Rounding differs between processors, and moves BYOL's result by several points: it was 9 to 16

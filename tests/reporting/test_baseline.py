@@ -49,7 +49,7 @@ def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> T
 @pytest.mark.usefixtures("own_checkout")
 def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None:
     study = Study("5b", source=RECORDED)
-    frame = study.results().query("metric == @TOP1")
+    frame = study.results().query("metric == 'linear.top1'")
     byol = frame[frame.cell == "byol"]
     simclr = frame[frame.cell == "simclr"]
     low, high = stats.ttest_rel(byol.value, simclr.value).confidence_interval()

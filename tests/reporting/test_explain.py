@@ -52,9 +52,9 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
     text = "\n".join([*format_results(facts), *format_details(facts)])
     title, finished, pending, *_ = text.splitlines()  # the numbers come first
     assert mentions(title, "table5b:byol", "laptop")
-    assert mentions(finished, 0, done.evaluation_key, "linear_imagenet.top1", 90)
+    assert mentions(finished, 0, done.evaluation_key, "linear.top1", 90)
     assert mentions(pending, 1, table_spec.cell_seeds[1].evaluation_key, "pending")
-    assert mentions(text, done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515")
+    assert mentions(text, done.encoder_key, "linear.top1: 90", "tau_base: 0.9515")
 
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:

@@ -125,7 +125,7 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     folder = report_folder("imagenet")
     assert {path.name.partition(".")[0] for path in folder.rglob("*.*")} == {f"table{table}", "harness"}  # .bib
     details = pd.read_csv(folder / "supporting" / f"table{table}.details.csv")
-    rows = details.query("metric == 'linear_imagenet.top1'").set_index("cell")
+    rows = details.query("metric == 'linear.top1'").set_index("cell")
     assert rows["ours"].dropna().to_dict() == {"byol": 74.3, "custom.mine": 74.3}
     assert rows.loc[["simclr", "byol"], "paper"].tolist() == [69.3, 74.3]
     assert rows.loc[["custom.mine", "custom.byol"], ["paper", "delta", "verdict"]].isna().all(axis=None)
@@ -138,7 +138,7 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     assert main(["explain", f"table{table}:custom.mine", "--profile", "imagenet", "--json"]) == 0
     assert json.loads(capfd.readouterr().out)["seeds"][0]["runs"]["evaluation"]["key"] == key
     frame = harness.results("1a", profile="imagenet", encoder="mine").set_index(["metric", "cell"])
-    assert frame["value"]["linear_imagenet.top1", "custom.mine"] == 74.3
+    assert frame["value"]["linear.top1", "custom.mine"] == 74.3
 
 
 @pytest.mark.slow

@@ -233,7 +233,7 @@ def test_the_column_and_its_figure_show_the_methods_results(
     assert f"{figure.stem}.svg" in (folder / f"table{table}.html").read_text()
     assert [path.name for path in folder.rglob("*.*") if "-with-mine-" not in path.name] == ["harness.bib"]
     frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index(["metric", "cell"])
-    assert frame["value"][TOP1].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
+    assert frame["value"]["linear.top1"].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
 
 
 def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:

@@ -80,7 +80,7 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
 
 
 def list_test_scores(name: str, metric: Metric) -> list[float]:
-    return [value for (*_, shown), value in read_scores(name).items() if shown == f"{EVALUATION}.{metric.name}"]
+    return [value for (*_, shown), value in read_scores(name).items() if shown == f"knn.{metric.name}"]
 
 
 @pytest.mark.parametrize(("metric", "best"), [(ERROR, "low"), (NMI, "high")])

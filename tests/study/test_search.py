@@ -147,7 +147,7 @@ def test_each_method_has_its_own_winner(
 def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     baseline = f"{SIMCLR}-base_lr0.1"
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.4", "--baseline", baseline]) == 0
-    tested = Study("a").results().query(f"cell == '{BYOL}' and metric == 'linear_imagenet.top1'")
+    tested = Study("a").results().query(f"cell == '{BYOL}' and metric == 'linear.top1'")
     assert list(tested["difference"]) == [30 - 35] * 3
 
 

@@ -26,8 +26,8 @@ from tests.support.sweeps import declare, expand_named, finish
 Capture = pytest.CaptureFixture[str]
 SETTINGS = ["--set", "schedule.epochs=3", "--set", "data.image_size=8", "--evaluate", "none"]
 TRAINING = ["byol_r50_300ep", *SETTINGS, "--name", "mine"]
-TOP1 = "linear_imagenet.top1"
-VALID_TOP1 = "linear_imagenet.valid.top1"
+TOP1 = "linear.top1"
+VALID_TOP1 = "linear.valid.top1"
 pytestmark = pytest.mark.usefixtures("without_mlflow")
 
 

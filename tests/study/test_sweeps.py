@@ -35,7 +35,7 @@ def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
     """Return the cell, metric and value of each number in the table of a sweep, in order."""
     with (tmp_path / "experiments" / sweep / "laptop" / "supporting" / f"{sweep}.details.csv").open() as file:
         rows = [row for row in csv.DictReader(file) if row["ours"]]
-    return [(row["cell"], row["metric"].removeprefix("linear_imagenet."), float(row["ours"])) for row in rows]
+    return [(row["cell"], row["metric"].removeprefix("linear."), float(row["ours"])) for row in rows]
 
 
 def test_profiles_scale_cell_values_but_not_overrides(tmp_path: Path) -> None:

@@ -20,8 +20,8 @@ from harness.data.readers.digits import read_digits
 # The cheapest real runs; this evaluation takes no optimizer steps.
 SHORT = ["--set", "schedule.epochs=1", "--set", "data.image_size=8", "--evaluate", "knn_imagenet"]
 SHORT_UPDATES = 10  # of a pretraining run on the digits
-TEST_SCORE = "knn_imagenet.top1"
-VALIDATION_SCORE = "knn_imagenet.valid.top1"
+TEST_SCORE = "knn.top1"
+VALIDATION_SCORE = "knn.valid.top1"
 
 
 def run_here(*words: str) -> None:

@@ -13,7 +13,8 @@ from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder, RunState
 from harness.tracking.run_index import add_to_index
 
-TOP1, VALID_TOP1 = "linear_imagenet.top1", "linear_imagenet.valid.top1"
+TOP1, VALID_TOP1 = "linear_imagenet.top1", "linear_imagenet.valid.top1"  # as records store them
+SHOWN_TOP1, SHOWN_VALID = "linear.top1", "linear.valid.top1"
 
 
 def write_run(

@@ -58,7 +58,7 @@ def reported(checkout: Path, source: str = "", name: str = "") -> tuple[str, str
     """Return the number and the status of BYOL in the csv of Table 5b."""
     assert main(["report", *TABLE, *(["--from", source] if source else [])]) == 0
     with (checkout / "tables" / "built" / f"laptop{name}" / "supporting" / "table5b.details.csv").open() as file:
-        row = next(row for row in csv.DictReader(file) if (row["cell"], row["metric"]) == ("byol", TOP1))
+        row = next(row for row in csv.DictReader(file) if (row["cell"], row["metric"]) == ("byol", "linear.top1"))
     return row["ours"][:4], row["status"]
 
 

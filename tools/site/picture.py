@@ -10,9 +10,10 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from harness.core.paths import project_root
+from harness.specs.metric_names import stored_name
 from harness.study.study import Study
 
-TOP1 = "linear_imagenet.top1"
+TOP1 = "linear.top1"
 BLUE, ORANGE, RED = "#0072B2", "#E69F00", "#B2182B"
 
 
@@ -24,7 +25,7 @@ def draw_picture() -> Figure:
     accuracies = results.groupby("cell")["value"].mean()
     rows = pd.DataFrame(table["rows"]).set_index("cell")
     rows["ours"] = accuracies
-    rows["paper"] = [table["paper"][cell][TOP1]["mean"] for cell in rows.index]
+    rows["paper"] = [table["paper"][cell][stored_name(TOP1)]["mean"] for cell in rows.index]
     rows["colour"] = BLUE
     rows.loc[rows["beta"] > 0, "colour"] = ORANGE
     rows.loc[results.query("collapsed")["cell"].unique(), "colour"] = RED
@@ -47,7 +48,8 @@ def draw_picture() -> Figure:
 
 
 def draw_spreads(axes: Axes, curves: pd.DataFrame, colours: pd.Series[Any]) -> None:
-    spreads = curves.query("metric == 'pretrain.spread'").pivot_table(index="epoch", columns="cell", values="value")
+    logged = curves.query("metric == 'pretrain.output_std'")
+    spreads = logged.pivot_table(index="epoch", columns="cell", values="value")
     for cell, colour in colours.items():
         axes.plot(spreads.index, spreads[cell], color=colour, linewidth=1.6)
     axes.set(xlabel="epoch", ylabel="output std (normalised)", xlim=(0, 10), ylim=(-0.03, 1.12))

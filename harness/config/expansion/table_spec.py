@@ -28,7 +28,7 @@ from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.formulas import to_plain_text
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
-from harness.specs.datasets import dataset_facts, describe_copy_difference
+from harness.specs.datasets import describe_copy_difference
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec, find_reference
 from harness.specs.method_file import MethodFile
 from harness.specs.metrics import validation_name
@@ -191,12 +191,6 @@ class TableSpec:
     @property
     def ignores_profile(self) -> bool:
         return self.experiment.values == "recipe"
-
-    @property
-    def has_chosen_data(self) -> bool:
-        """Return whether the user has chosen the images for the evaluation, so that they do not stand for ImageNet."""
-        is_custom = any(dataset_facts(one.evaluation.data.dataset).is_custom for one in self.cell_seeds)
-        return is_custom or bool(self.experiment.data or self.experiment.evaluate_on)
 
     @cached_property
     def cell_settings(self) -> dict[str, dict[str, Any]]:

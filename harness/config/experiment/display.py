@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
+from harness.specs.metric_names import read_metric_name
+
 # the keys that options can set
 DISPLAY_OPTIONS = ("labels", "caption", "test", "baseline", "differences", "plus_minus", "matrix", "wide")
 
@@ -43,6 +45,11 @@ class Display:
     notes: tuple[str, ...] = ()
     published: dict[str, float | dict[str, float]] = field(default_factory=dict)
     source: str = ""
+
+    @property
+    def added_metrics(self) -> tuple[str, ...]:
+        """Return the stored names of `metrics`."""
+        return tuple(map(read_metric_name, self.metrics))
 
     @property
     def texts(self) -> dict[str, str]:

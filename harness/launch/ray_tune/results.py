@@ -21,6 +21,7 @@ from harness.config.settings.names import EVALUATION_PREFIX
 from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import find_encoder_key
 from harness.specs.encoders import UntrainedEncoderSpec
+from harness.specs.metric_names import shown_name
 from harness.specs.metrics import is_test_metric
 from harness.tracking.records import MetricPoint, Record, RunsFolder
 from harness.tracking.results import list_scores
@@ -58,7 +59,8 @@ def report_curve(points: Iterable[MetricPoint], reported: int, updates: int) -> 
     for point in points:
         if point.step > reported and not point.is_brief:
             tenths = 10 * point.step // updates if updates else 0
-            tune.report({"state": "running", "update": point.step, "tenths": tenths, **point.metrics})
+            metrics = {shown_name(name): value for name, value in point.metrics.items()}
+            tune.report({"state": "running", "update": point.step, "tenths": tenths, **metrics})
             reported = point.step
     return reported
 
@@ -66,7 +68,7 @@ def report_curve(points: Iterable[MetricPoint], reported: int, updates: int) -> 
 def describe_end(record: Record) -> dict[str, Any]:
     """Return the last report of a trial: the state of its run, and the validation scores of an evaluation."""
     scores = {} if record.kind == "pretrain" else list_scores(record)
-    validation = {name: value for name, value in scores.items() if not is_test_metric(name)}
+    validation = {shown_name(name): value for name, value in scores.items() if not is_test_metric(name)}
     return {"state": record.state, "error": record.error, **validation}
 
 

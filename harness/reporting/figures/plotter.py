@@ -18,6 +18,7 @@ from harness.config.experiment.custom_rows import CUSTOM_PREFIX
 from harness.reporting.figures.colours import choose_colour
 from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
 from harness.reporting.table import Table
+from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
 
 # `of` is ours or paper, and `row` is the name of the cell's row in its table. `form` is points, curve, beyond (one
@@ -176,7 +177,8 @@ class Plotter:
     def _locate(self, table: str, cell: str, metric: str) -> dict[str, Any]:
         layout = self.tables[table].layout
         row, _ = layout.locate_cells()[cell]
-        return {"row": layout.row_name(row), "table": self.table_specs[table].table, "cell": cell, "metric": metric}
+        place = {"table": self.table_specs[table].table, "cell": cell, "metric": shown_name(metric)}
+        return {"row": layout.row_name(row), **place}
 
     def _read_published(self, table: str, cell: str, metric: str) -> dict[str, Any]:
         printed = self.tables[table].layout.paper.get(cell, {}).get(metric)

@@ -8,9 +8,10 @@ from collections.abc import Iterable, Sequence
 
 from harness.core.text import escape_controls
 from harness.reporting.formats.text_table import QUOTED_SIGN, Column, Side, format_our_signs, list_columns
-from harness.reporting.frame import MARK_COLUMNS, drop_imagenet
+from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference
 from harness.reporting.table import Table
+from harness.specs.metric_names import shown_name
 
 Fields = dict[str, object]
 
@@ -98,7 +99,7 @@ def _list_details(table: Table, number: CellNumber) -> Fields:
     fields: Fields = {
         "table": table.layout.table,
         "cell": cell,
-        "metric": drop_imagenet(number.metric) if table.has_chosen_data else number.metric,
+        "metric": shown_name(number.metric),
         "ours": None if number.ours is None else float(number.ours),
         "ours_half_range": number.half_range,
         "ours_std": number.std,

@@ -31,6 +31,7 @@ from harness.reporting.formats.text_table import (
 )
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
+from harness.specs.metric_names import shown_name
 
 LATEX_PACKAGES = "booktabs,amssymb,graphicx"
 BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy for the tables; a paper often has its own references.bib
@@ -203,16 +204,27 @@ def render_number_macros(table: Table) -> str:
     """
     layout = table.layout
     lines = [f"% {escape_latex(table.caption)}", NUMBER_MACROS.read_text(encoding="ascii").rstrip()]
-    short_names = Counter((cell, metric.partition(".")[2]) for cell, metric in table.numbers)
-    for (cell, metric), number in table.numbers.items():
-        name = metric.partition(".")[2]
-        if short_names[cell, name] > 1:
-            name = metric
+    for (cell, name), number in _name_numbers(table).items():
         for macro, texts in _list_definitions(table, number):
             lines += _define_macro(table, macro, [cell, name], texts)
     for cell, name in layout.row_names.items():
         lines += _define_macro(table, "harnessdefinelabel", [cell], [name])
     return restore_raw_latex("\n".join(lines) + "\n", layout.raw_latex)
+
+
+def _name_numbers(table: Table) -> dict[tuple[str, str], CellNumber]:
+    """Return the numbers by their macro arguments: the cell, and the metric's stored or shown name."""
+    short_names = Counter((cell, metric.partition(".")[2]) for cell, metric in table.numbers)
+    named = {}
+    for (cell, metric), number in table.numbers.items():
+        stored = metric
+        shown = shown_name(metric)
+        if short_names[cell, metric.partition(".")[2]] == 1:
+            stored = stored.partition(".")[2]
+            shown = shown.partition(".")[2]
+        named[cell, stored] = number
+        named.setdefault((cell, shown), number)  # never in place of another number's stored name
+    return named
 
 
 def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, list[str]]]:

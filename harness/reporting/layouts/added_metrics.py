@@ -9,12 +9,13 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.specs.kinds import get_metric
+from harness.specs.metric_names import read_metric_name, shown_name
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, PRETRAINING_METRICS, SUPERVISED_SCORES
 
 
 def add_metrics(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Return the layout with the additional columns; raise ConfigError for a metric that no run can log."""
-    added = table_spec.experiment.display.metrics
+    added = table_spec.experiment.display.added_metrics
     if not added:
         return layout
     _check_names(table_spec)
@@ -40,10 +41,12 @@ def _check_names(table_spec: TableSpec) -> None:
         raise experiment.error("metrics", "no row pretrains; list them in the experiment that trains the encoders")
     known = [metric.name for metric in PRETRAINING_METRICS]
     has_custom_method = any(one.pretraining and one.pretraining.objective.method for one in table_spec.cell_seeds)
-    for name in experiment.display.metrics:
+    for written in experiment.display.metrics:
+        name = read_metric_name(written)
         may_be_custom = has_custom_method and name.startswith(PRETRAIN_METRIC_PREFIX)
         if name not in known and not may_be_custom:
-            raise experiment.error("metrics", unknown_name_message(name, known, "pretraining metric"))
+            shown = list(map(shown_name, known))
+            raise experiment.error("metrics", unknown_name_message(written, shown, "pretraining metric"))
 
 
 def _list_distinct_groups(layout: TableLayout, table_spec: TableSpec) -> list[str]:

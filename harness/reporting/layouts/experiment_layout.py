@@ -47,6 +47,7 @@ from harness.reporting.layouts.table_layout import (
 )
 from harness.reporting.winners import describe_edges, find_winners, list_competing_cells, require_validation_scores
 from harness.specs.kinds import get_metric
+from harness.specs.metric_names import read_metric_name, shown_name
 from harness.specs.metrics import ONLINE_TOP1, is_test_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
@@ -89,7 +90,11 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
     _check_cells_can_compete(table_spec)
     layout = adapt_papers_layout(table_spec) or _derive_layout(add_paper_names(table_spec))
     layout = add_metrics(layout, table_spec)
-    _check_names(experiment, "labels", experiment.display.labels, _list_labelled_names(layout, table_spec))
+    labels = experiment.display.labels
+    metrics = [column.metric for column in layout.number_columns()]
+    titles = {read_metric_name(name, metrics): text for name, text in labels.items()}
+    other_names = [name for name in labels if read_metric_name(name, metrics) not in metrics]
+    _check_names(experiment, "labels", other_names, _list_labelled_names(layout, table_spec))
     _check_names(
         experiment, "published", experiment.display.published, {cell.row for cell in table_spec.declared.values()}
     )
@@ -99,14 +104,12 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         if numbers := _read_published(experiment, cell_seed):
             published[cell_seed.cell] = numbers
     sources = [layout.source, experiment.display.source] if published else [layout.source]
-    labels = experiment.display.labels
-    metrics = [column.metric for column in layout.number_columns()]
     return replace(
         layout,
         table=experiment.id,
         name=experiment.name,
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
-        metric_titles=layout.metric_titles | {metric: labels[metric] for metric in metrics if metric in labels},
+        metric_titles=layout.metric_titles | {metric: titles[metric] for metric in metrics if metric in titles},
         custom_caption=experiment.display.caption,
         raw_latex=_list_raw_latex(experiment),
         wide=layout.wide or experiment.display.wide,
@@ -154,8 +157,10 @@ def _read_published(experiment: Experiment, cell_seed: CellSeed) -> dict[str, Pa
         return {}
     if not isinstance(numbers, dict):
         numbers = {cell_seed.test_metric: numbers}
-    _check_names(experiment, f"published.{cell_seed.cell}", numbers, (cell_seed.test_metric, ONLINE_TOP1))
-    return {metric: PaperNumber(mean=mean) for metric, mean in numbers.items()}
+    known = (cell_seed.test_metric, ONLINE_TOP1)
+    unknown = [name for name in numbers if read_metric_name(name, known) not in known]
+    _check_names(experiment, f"published.{cell_seed.cell}", unknown, list(map(shown_name, known)))
+    return {read_metric_name(name, known): PaperNumber(mean=mean) for name, mean in numbers.items()}
 
 
 def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
@@ -168,7 +173,7 @@ def _list_labelled_names(layout: TableLayout, table_spec: TableSpec) -> list[str
     """Return every name that accepts a label: columns, settings, metrics, string values, cells and rows."""
     experiment = table_spec.experiment
     names = [*layout.columns, *layout.axes, *experiment.varied, *experiment.set]
-    names += [column.metric for column in layout.number_columns()]
+    names += [shown_name(column.metric) for column in layout.number_columns()]
     for cell in table_spec.declared.values():
         names += [str(value_to_label(value)) for value in cell.combination.values() if isinstance(value, str)]
     names += table_spec.cells

@@ -15,6 +15,7 @@ from harness.core.paths import definitions_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.specs.kinds import get_metric
 from harness.specs.meanings import list_settings
+from harness.specs.metric_names import read_metric_name, shown_name
 from harness.specs.metrics import is_test_metric
 from harness.specs.pretraining import PretrainSpec
 
@@ -363,6 +364,7 @@ def read_table_layout(table: str) -> TableLayout:
     )
     layout = TableLayout(**vars(expanded), name=f"table{table}", paper_table=table)
     _check_rows(layout, document)
+    layout = _read_metric_names(layout, document)
     _check_metrics(layout, document)
     _check_columns(layout, document)
     return layout
@@ -422,25 +424,39 @@ def _check_rows(layout: TableLayout, document: YamlDocument) -> None:
         _check_known(cell, cells, "cell", document, f"paper.{cell}")
 
 
+def _read_metric_names(layout: TableLayout, document: YamlDocument) -> TableLayout:
+    """Return the layout with the stored name of each metric; raise ConfigError for an unknown name."""
+    known = list_metric_names()
+
+    def read(written: str, key: str) -> str:
+        name = read_metric_name(written, known)
+        if name not in known:
+            raise document.error(key, unknown_name_message(written, list(map(shown_name, known)), "metric"))
+        return name
+
+    metrics = tuple(read(metric, "metrics") for metric in layout.metrics)
+    groups = {}
+    for name, group in layout.groups.items():
+        groups[name] = replace(group, metrics=tuple(read(metric, f"groups.{name}.metrics") for metric in group.metrics))
+    paper = {}
+    for cell, numbers in layout.paper.items():
+        paper[cell] = {read(metric, f"paper.{cell}"): number for metric, number in numbers.items()}
+    return replace(layout, metrics=metrics, groups=groups, paper=paper)
+
+
 def _check_metrics(layout: TableLayout, document: YamlDocument) -> None:
     if not layout.groups and not layout.metrics:
         raise document.error("metrics", "needs at least one metric")
-    known = list_metric_names()
-    for metric in layout.metrics:
-        _check_known(metric, known, "metric", document, "metrics")
-    for name, group in layout.groups.items():
+    for name in layout.groups:
         if not layout.group_metrics(name):
             raise document.error(f"groups.{name}", "needs at least one metric")
-        for metric in group.metrics:
-            _check_known(metric, known, "metric", document, f"groups.{name}.metrics")
 
     places = layout.locate_cells()
     for cell, numbers in layout.paper.items():
         _, group_name = places[cell]
         for metric in numbers:
-            _check_known(metric, known, "metric", document, f"paper.{cell}")
             if metric not in layout.group_metrics(group_name):
-                raise document.error(f"paper.{cell}", f"'{metric}' has no column in this table")
+                raise document.error(f"paper.{cell}", f"'{shown_name(metric)}' has no column in this table")
 
 
 def _check_columns(layout: TableLayout, document: YamlDocument) -> None:

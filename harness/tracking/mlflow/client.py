@@ -59,6 +59,7 @@ from harness.core.files import (
     write_durably,
 )
 from harness.core.text import mask_address, mask_secrets
+from harness.specs.metric_names import stored_name
 from harness.tracking.mlflow.rows import (
     CREATED_TAG,
     CURRENT,
@@ -389,7 +390,7 @@ class Mlflow:
             sources = tuple(record for record in records if record.kind == "pretrain" and record.key != encoder)
             own = [record for record in records if record not in sources]
             for record in own:
-                names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
+                names = [name for name in run.data.metrics if stored_name(name).startswith(f"{record.kind}.")]
                 read_curve = partial(self._read_curve, run.info.run_id, names)
                 is_outdated = record.key in run.data.tags.get(OUTDATED_TAG, "").split()
                 info = run.info
@@ -401,7 +402,7 @@ class Mlflow:
         with self._connect() as client:
             for name in names:
                 for metric in client.get_metric_history(run_id, name):
-                    points[metric.step, metric.timestamp][name] = restore_infinity(metric.value)
+                    points[metric.step, metric.timestamp][stored_name(name)] = restore_infinity(metric.value)
         return [MetricPoint(time_unix_ms, step, metrics) for (step, time_unix_ms), metrics in sorted(points.items())]
 
     def _find_experiment(self, table_spec: TableSpec) -> Experiment | None:

@@ -31,6 +31,7 @@ from harness.core.files import shared_path_exists
 from harness.core.formulas import to_plain_text
 from harness.core.from_dict import from_dict
 from harness.specs.encoders import ImportedEncoderSpec
+from harness.specs.metric_names import FINAL_PREFIX, shown_name
 from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 from harness.specs.run_key import to_json_value
 from harness.tracking.inputs import OUTDATED, list_dataset_inputs
@@ -240,12 +241,12 @@ def _collect_scores(finished: Iterable[Record], table_spec: TableSpec) -> dict[s
 
 
 def _name_score(metric: str) -> str:
-    return re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # the curve already uses the original name
+    return re.sub(r"^pretrain\.", FINAL_PREFIX, _name_metric(metric))  # the curve already uses the original name
 
 
 def _name_metric(name: str) -> str:
-    """Replace the characters that MLflow refuses, as in a custom method's `acc@1`."""
-    return re.sub(r"[^\w./: -]", "_", name)
+    """Return a metric's shown name, without the characters that MLflow refuses, as in a custom method's `acc@1`."""
+    return re.sub(r"[^\w./: -]", "_", shown_name(name))
 
 
 def _measure_log(log: MetricLog) -> int:
@@ -363,7 +364,7 @@ def describe_view(table_spec: TableSpec) -> str:
     metrics = [cell_seed.validation_metric for cell_seed in cell_seeds]
     if table_spec.shows_all_test_results:
         metrics += [cell_seed.test_metric for cell_seed in cell_seeds]
-    metrics = [metric for metric in dict.fromkeys(metrics) if metric]
+    metrics = [_name_metric(metric) for metric in dict.fromkeys(metrics) if metric]
     if not metrics:
         metrics = ["pretrain.loss"]
     swept = table_spec.experiment.varied
@@ -377,7 +378,7 @@ def describe_view(table_spec: TableSpec) -> str:
         axes = {"xaxis": {"type": "PARAM", "key": setting}, "yaxis": {"type": "METRIC", "key": metrics[0]}}
         charts.append({"uuid": setting, "type": "SCATTER", **axes})
     line = {"type": "LINE", "xAxisKey": "step", "lineSmoothness": 0}
-    charts += [{"uuid": curve, "metricKey": curve, **line} for curve in CHARTED_CURVES]
+    charts += [{"uuid": curve, "metricKey": curve, **line} for curve in map(_name_metric, CHARTED_CURVES)]
     view = {
         "selectedColumns": columns,
         "searchFilter": IS_CURRENT,

@@ -21,7 +21,7 @@ from harness.study.study import Study
 from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec
 from tests.support import CHECKOUT
-from tests.support.written_runs import TOP1, VALID_TOP1, write_run
+from tests.support.written_runs import SHOWN_VALID, TOP1, VALID_TOP1, write_run
 
 pytest.importorskip("ray.tune")
 from ray.tune import ExperimentAnalysis
@@ -81,7 +81,7 @@ def test_the_chosen_lambda_is_not_listed_with_the_accuracy_of_another(tmp_path: 
 
 def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
     settings = {"model.projector": [32, 16], "model.predictor": None, TAU: 0.5}
-    log_trial(tmp_path, settings, [{"state": "done", VALID_TOP1: 30.0}])
+    log_trial(tmp_path, settings, [{"state": "done", SHOWN_VALID: 30.0}])
     (start,) = (value for _, value in read_summaries(tmp_path) if value.tag == "_hparams_/session_start_info")
     shown = HParamsPluginData.FromString(start.metadata.plugin_data.content).session_start_info.hparams
     assert shown["model.projector"].string_value == "[32, 16]"
@@ -153,14 +153,17 @@ def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_
     frame = analysis.dataframe()
     assert sorted(frame["config/run/key"]) == sorted(run.key for run in plan.runs)
     assert frame.query("`config/kind` == 'pretrain'")["pretrain.loss"].tolist() == [1 / 8, 1 / 8]
-    scored = frame.dropna(subset=VALID_TOP1).set_index([f"config/{TAU}", f"config/{DECAY}"])[VALID_TOP1]
+    scored = frame.dropna(subset=SHOWN_VALID).set_index([f"config/{TAU}", f"config/{DECAY}"])[SHOWN_VALID]
     assert scored.to_dict() == {(0.5, 0): 51, (0.5, 0.25): 76, (0.75, 0): 76, (0.75, 0.25): 101}
-    assert frame[f"untrained.{VALID_TOP1}"].max() == 999
+    assert frame["untrained.linear.valid.top1"].max() == 999
 
-    best = analysis.get_best_trial(VALID_TOP1, "max")
+    best = analysis.get_best_trial(SHOWN_VALID, "max")
     assert (best.config[TAU], best.config[DECAY]) == (0.75, 0.25)
     assert best.config["cell"].removeprefix("mine:").replace(",", "_") in str(best)
-    assert read_scalars(Path(best.path)) == {"linear.loss": [(0, 0.5), (2, 0.25), (6, 0.125)], VALID_TOP1: [(6, 101)]}
+    assert read_scalars(Path(best.path)) == {
+        "linear.loss": [(0, 0.5), (2, 0.25), (6, 0.125)],
+        SHOWN_VALID: [(6, 101)],
+    }
 
     files = [file for file in folder.rglob("*") if file.is_file()]
     assert sum(file.parent != folder for file in files) == 2 * len(plan.runs)

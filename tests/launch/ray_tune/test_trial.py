@@ -27,7 +27,7 @@ from harness.tracking.code_version import current_commit
 from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
 from tests.support.messages import mentions, raises_naming
 from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
-from tests.support.written_runs import TOP1, VALID_TOP1, write_run
+from tests.support.written_runs import SHOWN_VALID, TOP1, VALID_TOP1, write_run
 
 pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError
@@ -98,7 +98,7 @@ def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_
     monkeypatch.setattr(trial, "execute_run", lambda key, *_: runs.read(key))
     trial.run_trial(config | {"key": write_spec(runs, tiny_specs[1])}, setup)
     assert [report["update"] for report in reports if "linear.loss" in report] == [1, 2, 3]
-    assert reports[-1] == {"state": "done", "error": None, VALID_TOP1: 80.0}
+    assert reports[-1] == {"state": "done", "error": None, SHOWN_VALID: 80.0}
 
 
 def test_a_run_of_another_process_is_no_failure(

@@ -160,6 +160,14 @@ def test_a_wide_table_takes_both_columns_and_citations_resolve(example_table: Bu
     assert "harness:misra2019" in (tmp_path / "main.bbl").read_text()
 
 
+def test_macros_take_the_stored_and_the_shown_name_of_a_metric(table: Build) -> None:
+    made = table()
+    number = replace(made.numbers["byol", TOP1], metric="pretrain.spread", ours=0.5)
+    text = render_number_macros(replace(made, numbers={("byol", number.metric): number}))
+    assert "{5b}{byol}{spread}{0.500}" in text
+    assert "{5b}{byol}{output_std}{0.500}" in text
+
+
 def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
     made = table()
     assert made.numbers["byol", TOP1].verdict

@@ -258,8 +258,8 @@ def test_the_details_have_the_settings_of_the_profile_and_equal_rows(example_tab
 
 def test_a_quoted_cell_has_no_number_of_ours(example_table: Build) -> None:
     rows = {(row["cell"], row["metric"]): row for row in _rows(example_table("1a", "none"))}
-    quoted = rows["moco_v2", "linear_imagenet.top1"]
-    ours = rows["byol", "linear_imagenet.top1"]
+    quoted = rows["moco_v2", "linear.top1"]
+    ours = rows["byol", "linear.top1"]
     assert (quoted["ours"], quoted["seeds"], quoted["paper"], quoted["status"]) == ("", "0", "71.1", "quoted")
     assert (ours["ours"], ours["paper"], ours["status"]) == ("", "74.3", "pending")
 

@@ -108,3 +108,22 @@ def test_the_accuracy_of_supervised_pretraining_has_a_heading_of_its_own() -> No
     (table_spec,) = Study(write_experiment("methods: [supervised_r50]\n", "pretrain.top1")).resolved.table_specs
     headings = [column.headings for column in build_layout(table_spec).number_columns()]
     assert len(set(headings)) == len(headings)
+
+
+@pytest.mark.parametrize("name", ["pretrain.spread", "pretrain.output_std", "final.output_std"])
+def test_a_metric_can_be_named_as_in_a_record_a_frame_or_mlflow(name: str, write_record: Callable[..., Record]) -> None:
+    study = Study(write_experiment(SWEEP, name), labels={name: "Mine", "linear.top1": "Test"})
+    (table_spec,) = study.resolved.table_specs
+    first = table_spec.cell_seeds[0]
+    write_record(first.encoder, "done", results={"pretrain.spread": 0.5})
+    write_record(first.evaluation, "done", results={"linear_imagenet.top1": 50.0})
+    headings = [column.headings for column in build_layout(table_spec).number_columns()]
+    assert headings[-2:] == [("Test",), ("Mine",)]
+    assert study.results().set_index(["cell", "metric"])["value"][first.cell, "pretrain.output_std"] == 0.5
+
+
+@pytest.mark.parametrize("name", ["linear_imagenet.top1", "linear.top1"])
+def test_a_published_number_can_have_either_name(name: str) -> None:
+    published = f"recipe: byol\ncells: [{{id: a}}]\npublished: {{a: {{{name}: 61.5}}}}\nsource: a paper\n"
+    (table_spec,) = Study(write_experiment(published), profile="imagenet").resolved.table_specs
+    assert build_layout(table_spec).paper["a"]["linear_imagenet.top1"].mean == 61.5

@@ -110,9 +110,9 @@ LAST_ROW = '  - {cells: "{group}_64"'
         ("5b", "  - {cell: byol, label: BYOL,", "  - {label: BYOL,", 7, "rows[0]:"),
         ("5b", "label: SimCLR,", "lable: SimCLR,", 10, "rows[3] lable label"),
         ("5b", "label: BYOL, predictor: true", "label: BYOL, predictor: []", 7, "rows[0].predictor []"),
-        ("5b", METRICS, "metrics: [linear.top1]", 4, "metrics linear.top1"),
+        ("5b", METRICS, "metrics: [linaer.top1]", 4, "metrics linaer.top1 linear.top1"),
         ("5b", "  simclr: {", "  simclear: {", 19, "paper.simclear simclr"),
-        ("5b", "  byol: {linear_imagenet.top1", "  byol: {linear.top1", 16, "paper.byol linear.top1"),
+        ("5b", "  byol: {linear_imagenet.top1", "  byol: {linaer.top1", 16, "paper.byol linaer.top1"),
         ("5b", "{mean: 72.5}", "{mean: 725e-1}", 16, "mean 725e-1"),
         ("5b", 'table: "5b"', 'table: "5a"', 2, "table: 5a 5b"),
         ("5b", "caption:", "captoin:", 3, "captoin caption"),
@@ -126,7 +126,7 @@ LAST_ROW = '  - {cells: "{group}_64"'
         ("5b", "rows:\n", "bold: {within: lable}\nrows:\n", 6, "bold.within lable"),
         ("5b", "rows:\n", "settings: {beta: objective.bta}\nrows:\n", 6, "settings.beta objective.bta"),
         ("5b", METRICS, "metrics: []", 4, "metrics:"),
-        ("5b", METRICS, "metrics: [linear_imagenet.top5]", 16, "paper.byol linear_imagenet.top1"),
+        ("5b", METRICS, "metrics: [linear_imagenet.top5]", 16, "paper.byol linear.top1"),
         ("5b", "rows:\n", "groups: {a: {title: A}}\nrows:\n", 8, "rows[0] cell cells"),
         ("16", LAST_ROW, "  - {cells: {byol: byol_64, simclr: simclear_64}", 18, "rows[6] simclear_64"),
         ("16", LAST_ROW, "  - {cells: {bjol: byol_64, simclr: simclr_64}", 18, "cells bjol"),
@@ -179,3 +179,10 @@ def test_no_table_has_the_same_label_for_different_rows(table: str) -> None:
 
 def test_table_19_names_the_rows_of_table_5b_alike() -> None:
     assert read_table_layout("5b").cell_names().items() <= read_table_layout("19").cell_names().items()
+
+
+def test_a_layout_may_use_the_shown_names_of_metrics(own_checkout: Path) -> None:
+    with_stored_names = read_table_layout("9")
+    path = own_checkout / "tables" / "table9.yaml"
+    path.write_text(path.read_text(encoding="utf-8").replace("linear_imagenet.", "linear."), encoding="utf-8")
+    assert read_table_layout("9") == with_stored_names

@@ -88,7 +88,7 @@ def test_released_encoders_are_shown_with_their_published_results(
         assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
     details = saved_file("released").parent / "laptop" / "supporting" / "released.details.csv"
     rows = pd.read_csv(details).set_index(["metric", "cell"])
-    tested = rows.loc["linear_imagenet.top1"]
+    tested = rows.loc["linear.top1"]
     assert cell_seed.cell == "pretrain_res50x1"
     assert tested["paper"].dropna().to_dict() == {cell_seed.cell: 74.3}
     assert tested["ours"][cell_seed.cell] == pytest.approx(ours)

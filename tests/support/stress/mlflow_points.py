@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from mlflow.tracking import MlflowClient
 
+from harness.specs.metric_names import shown_name
 from harness.tracking.records import RunsFolder
 from tests.support.mlflow_page import list_shown_runs
 
@@ -37,7 +38,7 @@ def compare_with_mlflow(runs: RunsFolder, uri: str) -> PointDifference:
         scores = list(_list_scores(runs, key))
         valid.update(score[:3] for score in scores)
         for point in runs.metric_log(key).read():
-            valid.update((key, name, point.step) for name in point.metrics)
+            valid.update((key, shown_name(name), point.step) for name in point.metrics)
         reported.update(scores, _list_reported_points(runs, key))
     points = list(_mlflow_points(uri))
     held = Counter(point[:3] for point in points)
@@ -52,7 +53,7 @@ def _list_reported_points(runs: RunsFolder, key: str) -> Iterator[Point]:
     lines = path.read_text().split("\n")[:-1] if path.exists() else []
     for line in map(json.loads, lines):
         for name, value in line.get("metrics", {}).items():
-            yield key, name, line["step"], line["time_unix_ms"], repr(value)
+            yield key, shown_name(name), line["step"], line["time_unix_ms"], repr(value)
 
 
 def _list_scores(runs: RunsFolder, key: str) -> Iterator[Point]:
@@ -60,7 +61,7 @@ def _list_scores(runs: RunsFolder, key: str) -> Iterator[Point]:
     assert record is not None
     ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
     for name, value in (record.validation_score | record.results).items():
-        yield key, name.replace("pretrain.", "final."), 0, ended, repr(float(value))
+        yield key, shown_name(name).replace("pretrain.", "final."), 0, ended, repr(float(value))
 
 
 def _mlflow_points(uri: str) -> Iterator[Point]:

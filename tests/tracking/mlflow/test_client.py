@@ -37,7 +37,7 @@ from tests.support.small_disk import mount_small_disk
 from tests.support.stress.mlflow_points import compare_with_mlflow
 from tests.support.sweeps import declare, finish
 from tests.support.tiers import soak_except
-from tests.support.written_runs import TOP1, VALID_TOP1, write_run, write_sweep
+from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID, TOP1, VALID_TOP1, write_run, write_sweep
 
 SYNC = ["mlflow", "sync"]
 IS_FILES_ROW = f"attributes.run_name = '{FILES_ROW}'"
@@ -74,15 +74,16 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     assert main(["report", "rates"]) == 0
     rows = find_runs(site)
     data = [row.data for row in rows]
-    shown = [(one.params["optimizer.base_lr"], one.params["seed"], one.metrics[VALID_TOP1]) for one in data]
+    shown = [(one.params["optimizer.base_lr"], one.params["seed"], one.metrics[SHOWN_VALID]) for one in data]
     assert shown == [("0.1", "0", 10.0), ("0.1", "1", 11.0), ("0.2", "0", 20.0), ("0.2", "1", 21.0)]
-    assert rows[0].data.metrics.keys() == {VALID_TOP1, "pretrain.loss", "final.loss", "linear.loss"}, "no test result"
+    assert rows[0].data.metrics.keys() == {SHOWN_VALID, "pretrain.loss", "final.loss", "linear.loss"}, "no test result"
     client = MlflowClient(site.tracking_uri)
     curve = client.get_metric_history(rows[0].info.run_id, "pretrain.loss")
     assert [(point.step, point.value) for point in curve] == [(1, 1 / 3), (2, 1 / 4), (3, 1 / 5)]
     view = client.get_experiment(rows[0].info.experiment_id).tags["mlflow.sharedViewState.harness"]
-    assert view.startswith(f'{{"selectedColumns": ["metrics.`{VALID_TOP1}`", "params.`optimizer.base_lr`"')
-    assert TOP1 not in view
+    assert view.startswith('{"selectedColumns": ["metrics.`linear.valid.top1`", "params.`optimizer.base_lr`"')
+    assert SHOWN_TOP1 not in view
+    assert '"metricKey": "pretrain.output_std"' in view
 
     (files,) = find_runs(site, condition=IS_FILES_ROW)
     folder = Path(client.download_artifacts(files.info.run_id, ""))
@@ -124,7 +125,7 @@ def test_results_arrive_although_no_artifact_can_be_stored(site: Site, capsys: p
     write_sweep()
     (site.home / ARTIFACTS_FOLDER).write_text("a file in place of the folder")
     assert main(SYNC) == 0
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0]
     assert os.strerror(errno.ENOTDIR) in capsys.readouterr().err
     (site.home / ARTIFACTS_FOLDER).unlink()
     assert main(SYNC) == 0
@@ -138,7 +139,7 @@ def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no
     encoder, evaluation = (MetricLog(site.runs.attempt_folder(key) / SYSTEM_METRICS_FILE) for key in cell_seed.keys)
     evaluation.path.write_text("nonsense\n")
     assert main(SYNC) == 0
-    assert find_runs(site)[0].data.metrics[VALID_TOP1] == 10.0
+    assert find_runs(site)[0].data.metrics[SHOWN_VALID] == 10.0
 
     evaluation.path.unlink()
     for log, second, value in ((encoder, 10, 90.0), (encoder, 20, 95.0), (evaluation, 30, 40.0)):
@@ -217,7 +218,7 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
 
     reported = list(range(REPORT_EVERY, total + 1, REPORT_EVERY))
     steps = [step for step, _ in live]
-    assert [step for step, _ in read_history(site, "pretrain.spread")] == reported
+    assert [step for step, _ in read_history(site, "pretrain.output_std")] == reported
     assert {100, 200, *reported} <= set(steps)
     assert live == [(step, 1 / step) for step in sorted(set(steps))]
     assert len(harness.curves("rates").query("metric == 'pretrain.loss'")) == len({*reported, *range(100, total, 100)})
@@ -249,7 +250,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     write_run(site.runs, collapsed.encoder, updates=(), flags={"collapsed": True}, caveats=("long " * 3000,))
     write_run(site.runs, diverged.evaluation, "diverged", updates=())
     write_run(site.runs, odd.evaluation, updates=(), results={VALID_TOP1: math.nan, TOP1: math.inf})
-    site.runs.metric_log(odd.encoder_key).append(4, {"pretrain.loss": math.inf})
+    site.runs.metric_log(odd.encoder_key).append(4, {"pretrain.loss": math.inf, "pretrain.spread": 0.5})
     write_run(site.runs, outdated.evaluation, results={VALID_TOP1: 99.0}, inputs={f"run:{outdated.encoder_key}": "old"})
     table = site.home / "experiments/rates/laptop/supporting/rates.details.csv"
     assert main(["report", "rates"]) == 0
@@ -257,6 +258,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     results = harness.results("rates")
     curves = harness.curves("rates")
     assert set(results["state"]) == {"done", "diverged", "outdated", "pending"}
+    assert set(curves["metric"]) == {"pretrain.loss", "pretrain.output_std"}
     capsys.readouterr()
     assert main(SYNC) == 0
     assert mentions(capsys.readouterr().out.replace(site.tracking_uri, ""), 0), "no row is sent again"
@@ -283,9 +285,9 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     client.create_run(doubled.info.experiment_id, tags=doubled.data.tags | {"harness.created": "9"})
     assert main(["report", "rates"]) == 0
     assert "99.9" not in (site.home / "experiments/rates/laptop/rates.md").read_text()
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0, 30.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0, 30.0]
     assert len(find_runs(site, condition="")) == 4
-    alone = harness.results("rates", source=site.tracking_uri).query("metric == @VALID_TOP1")
+    alone = harness.results("rates", source=site.tracking_uri).query("metric == 'linear.valid.top1'")
     assert alone["value"].dropna().tolist() == [10.0, 20.0, 30.0]
 
 
@@ -344,7 +346,7 @@ def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
     write_run(site.runs, cell_seed.evaluation, results={VALID_TOP1: 50.0})
     assert main(SYNC) == 0
     Mlflow(site.tracking_uri, site.home).sync_experiment(table_spec, table_spec, older, pytest.fail)
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [50.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [50.0]
     assert len(MlflowClient(site.tracking_uri).search_runs([find_runs(site)[0].info.experiment_id])) == 2
 
 
@@ -355,7 +357,7 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
     site.runs.record_file(first.evaluation_key).write_text("{")
     site.runs.metric_log(second.encoder_key).path.write_text("nonsense\n")
     assert main(SYNC) == 0
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0]
     warnings = capsys.readouterr().err
     assert first.evaluation_key in warnings
     assert second.encoder_key in warnings
@@ -377,10 +379,10 @@ def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
     with monkeypatch.context() as patch:
         patch.setattr(MetricLog, "read_first_reports", fail_for_one)
         assert main(SYNC) == 0
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [20.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [20.0]
     assert mentions(capsys.readouterr().err, unreadable)
     assert main(SYNC) == 0
-    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0]
 
 
 @pytest.mark.slow
@@ -390,7 +392,7 @@ def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureF
     first, second, third = find_runs(site)
     MlflowClient(site.tracking_uri).set_tag(first.info.run_id, "harness.records.0", "[{")
     MlflowClient(site.tracking_uri).set_tag(second.info.run_id, "harness.records.0", '[{"key": 5}]')
-    alone = harness.results("rates", source=site.tracking_uri).query("metric == @VALID_TOP1")
+    alone = harness.results("rates", source=site.tracking_uri).query("metric == 'linear.valid.top1'")
     assert alone["value"].dropna().tolist() == [30.0]
     warnings = capsys.readouterr().err
     assert [warnings.count(row.info.run_name) for row in (first, second, third)] == [1, 1, 0]
@@ -564,7 +566,7 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
         assert main(SYNC) == 0
         recorded = harness.results("rates")
     alone = harness.results("rates", source=site.tracking_uri)
-    assert alone.query("metric == @VALID_TOP1")["value"].dropna().tolist() == [20.0]
+    assert alone.query("metric == 'linear.valid.top1'")["value"].dropna().tolist() == [20.0]
     assert alone.equals(recorded)
 
 
@@ -640,7 +642,7 @@ def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, caps
     write_run(site.runs, renamed.encoder, updates=(), results={"pretrain.acc@1": 3.0})
     assert main(SYNC) == 0
     rows = find_runs(site, condition="attributes.status = 'FINISHED' AND params.seed != ''")
-    assert [row.data.metrics[VALID_TOP1] for row in rows] == [20.0, 30.0]
+    assert [row.data.metrics[SHOWN_VALID] for row in rows] == [20.0, 30.0]
     assert (rows[0].data.metrics["pretrain.acc_1"], rows[0].data.metrics["final.acc_1"]) == (2.0, 3.0)
     (notice,) = capsys.readouterr().err.splitlines()
     assert refused.cell in notice

@@ -26,7 +26,7 @@ from tests.support.mlflow_page import list_shown_runs
 from tests.support.public_commands import SHORT, write_jpeg_digits
 from tests.support.sweeps import declare
 from tests.support.tiers import soak_except
-from tests.support.written_runs import VALID_TOP1, write_run, write_sweep
+from tests.support.written_runs import SHOWN_VALID, VALID_TOP1, write_run, write_sweep
 
 pytestmark = pytest.mark.slow
 REPORT = ["report", "rates"]
@@ -51,7 +51,7 @@ def list_rows(store: str) -> list[Run]:
 
 
 def list_scores(rows: list[Run]) -> list[float]:
-    return sorted(row.data.metrics[VALID_TOP1] for row in rows if VALID_TOP1 in row.data.metrics)
+    return sorted(row.data.metrics[SHOWN_VALID] for row in rows if SHOWN_VALID in row.data.metrics)
 
 
 def list_shown_scores(store: str, name: str = "rates (laptop)") -> list[float]:
@@ -60,7 +60,7 @@ def list_shown_scores(store: str, name: str = "rates (laptop)") -> list[float]:
 
 
 def read_scores(source: str | None = None) -> list[float]:
-    return sorted(harness.results("rates", source=source).query("metric == @VALID_TOP1")["value"].dropna())
+    return sorted(harness.results("rates", source=source).query("metric == 'linear.valid.top1'")["value"].dropna())
 
 
 def repeat_evaluation(cell_seed: CellSeed, score: float) -> None:
