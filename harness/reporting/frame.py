@@ -9,7 +9,7 @@ from statistics import mean
 from typing import TYPE_CHECKING, Any
 
 from harness.config.expansion.table_spec import CellSeed, TableSpec
-from harness.config.experiment.labels import spell_value
+from harness.config.experiment.labels import METHOD_COLUMN, spell_value
 from harness.config.find_files import is_file_name, short_name
 from harness.config.settings.names import shorten_name
 from harness.specs.datasets import dataset_facts
@@ -196,7 +196,7 @@ def show_metric_names(frame: pd.DataFrame) -> pd.DataFrame:
 def _name_swept_columns(table_specs: Sequence[TableSpec]) -> dict[str, str]:
     """Return the column of each swept setting: its short name or, if that would be ambiguous, its full name."""
     short = {setting: shorten_name(setting) for one in table_specs for setting in one.experiment.varied}
-    uses = Counter([*short.values(), *COLUMNS, *DIFFERENCE_COLUMNS])
+    uses = Counter([*short.values(), METHOD_COLUMN, *COLUMNS, *DIFFERENCE_COLUMNS])
     return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -71,9 +72,27 @@ def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("outside_checkout")
 def test_swept_settings_come_first_under_their_short_names() -> None:
     frame = harness.results("byol", "simclr", grid={"objective.tau_base": [0, 0.9], "projector": [[8, 4]]})
-    assert list(frame.columns[:6]) == ["cell", "seed", "tau", "projector", "metric", "value"]
+    assert list(frame.columns[:7]) == ["cell", "seed", "method", "tau", "projector", "metric", "value"]
     cells = frame.groupby(["tau", "projector"])["cell"].nunique()
     assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
+
+
+@pytest.mark.usefixtures("outside_checkout")
+@pytest.mark.parametrize(
+    ("targets", "options", "methods"),
+    [
+        (["byol", "simclr"], {"grid": {"lr": [0.1, 0.2]}}, {"byol-base_lr0.1": "BYOL", "simclr-base_lr0.2": "SimCLR"}),
+        (["byol"], {"labels": {"byol": "Ours"}}, {"byol": "Ours", "untrained": "Untrained encoder"}),
+        (["5b"], {}, {"simclr": "SimCLR", "pred_ema_beta1": "BYOL + negatives"}),
+        (["16"], {"method": "raft"}, {"byol_512": "BYOL", "simclr_512": "SimCLR", "custom.raft_512": "RAFT"}),
+    ],
+)
+def test_results_name_the_method_of_every_row_without_its_swept_values(
+    targets: list[str], options: dict[str, Any], methods: dict[str, str]
+) -> None:
+    frame = harness.results(*targets, **options)
+    assert frame["method"].notna().all()
+    assert frame.groupby("cell")["method"].first()[list(methods)].to_dict() == methods
 
 
 @pytest.mark.usefixtures("outside_checkout")
