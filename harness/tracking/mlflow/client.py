@@ -5,7 +5,7 @@ so users may rename it. Each cell and seed is one MLflow run, here called a row 
 run holds the experiment's definition and tables.
 
 The records are the source of truth. Syncing compares each row with its records and adds what is missing, so it can be
-interrupted, repeated, or run by several commands at once. Nothing in MLflow is ever deleted.
+interrupted, repeated, or run by several commands at once. No MLflow run or metric is ever deleted.
 """
 
 from __future__ import annotations
@@ -543,8 +543,19 @@ def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: R
     else:
         client.set_terminated(run_id, row.status, row.ended_unix_ms)
     counts = {f"{POINTS_TAG}.{role}": str(len(metrics)) for role, metrics in curves.items()}
-    _log_tags(client, run_id, counts | row.tags)
+    for name, value in row.tags.items():
+        if not value and name in run.data.tags:
+            _delete_tag(client, run_id, name)
+    _log_tags(client, run_id, counts | {name: value for name, value in row.tags.items() if value})
     return client.get_run(run_id)
+
+
+def _delete_tag(client: MlflowClient, run_id: str, name: str) -> None:
+    try:
+        client.delete_tag(run_id, name)
+    except MlflowException as error:
+        if error.error_code != "RESOURCE_DOES_NOT_EXIST":  # another command may have deleted it meanwhile
+            raise
 
 
 def _log_tags(client: MlflowClient, run_id: str, tags: Mapping[str, str]) -> None:

@@ -78,7 +78,10 @@ def list_places(defined: TableSpec, asked: TableSpec) -> dict[str, Place]:
 
 @dataclass(frozen=True)
 class MlflowRow:
-    """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
+    """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation.
+
+    A tag with an empty value must be absent from MLflow, which would show it as a badge.
+    """
 
     name: str
     cell_seed: CellSeed
@@ -300,7 +303,7 @@ def is_complete(run: Run | None, row: MlflowRow) -> bool:
         return False
     has_scores = row.scores.keys() <= run.data.metrics.keys()
     has_parameters = row.list_parameters().keys() <= run.data.params.keys()
-    has_tags = row.tags.items() <= run.data.tags.items()
+    has_tags = all(run.data.tags.get(name) == (value or None) for name, value in row.tags.items())
     return bool(has_scores and has_parameters and has_tags and run.info.status == row.status)
 
 

@@ -100,7 +100,7 @@ def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     train = {"dataset:digits:1:all:raw:train": "aaaa"}
     write_run(site.runs, cell_seed.encoder, "running", inputs=train, commit="c1+changes")
     assert main(SYNC) == 0
-    assert find_runs(site)[0].data.tags["encoder_file"] == ""
+    assert "encoder_file" not in find_runs(site)[0].data.tags
 
     write_run(site.runs, cell_seed.encoder, updates=(), inputs=train, commit="c1+changes")
     site.runs.encoder_file(cell_seed.encoder_key).write_bytes(b"weights")
@@ -118,6 +118,23 @@ def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     config = yaml.safe_load(artifact.read_text())
     assert parse_spec(config["encoder"]) == cell_seed.encoder
     assert config["evaluation"]["epochs"] == cell_seed.evaluation.epochs
+
+
+@pytest.mark.slow
+def test_a_healthy_row_has_no_empty_tag_even_if_its_run_has_failed_before(site: Site) -> None:
+    (cell_seed,) = write_sweep((0.1,), finished=False).cell_seeds
+    write_run(site.runs, cell_seed.encoder, "failed", error="out of memory")
+    assert main(SYNC) == 0
+    (failed,) = find_runs(site)
+    assert failed.data.tags["error"] == "out of memory"
+
+    write_run(site.runs, cell_seed.encoder, updates=())
+    write_run(site.runs, cell_seed.evaluation)
+    assert main(SYNC) == 0
+    (healthy,) = find_runs(site)
+    assert healthy.info.run_id == failed.info.run_id
+    assert healthy.data.tags.keys().isdisjoint({"error", "harness.outdated"})
+    assert all(healthy.data.tags.values())
 
 
 @pytest.mark.slow
