@@ -90,6 +90,10 @@ class _Parser(argparse.ArgumentParser):
         super().__init__(**options)
         self.register("action", None, _StoreOnce)
 
+    def list_options(self) -> dict[str, bool]:
+        """Return all options, including those that the help leaves out, and whether each takes a value."""
+        return {option: action.nargs != 0 for action in self._actions for option in action.option_strings}
+
     def error(self, message: str) -> NoReturn:
         if wrong := re.search(r"(invalid choice: '(.*)') \(choose from (.*)\)", message):
             near = difflib.get_close_matches(wrong[2], re.findall(r"[\w-]+", wrong[3]), n=1)
@@ -146,14 +150,14 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         subparser = subparsers.add_parser(name, description=summary, epilog=f"example: harness {name} {example}")
         if name == command_name:
             add_command_arguments(name, subparser)
-            if "[--set " in (usage := subparser.format_usage()):
+            if "--set" in (options := subparser.list_options()):
                 start = words.index(name) + 1
-                words[start:], shorthands = expand_shorthands(words[start:], usage)
+                words[start:], shorthands = expand_shorthands(words[start:], options)
                 subparser.set_defaults(shorthands=shorthands)
     parsed, unknown = parser.parse_known_args(words)
     if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the command's options
         subparser = subparsers.choices[command_name]
-        near = difflib.get_close_matches(unknown[0], re.findall(r"--[\w-]+", subparser.format_usage()), n=1)
+        near = difflib.get_close_matches(unknown[0], subparser.list_options(), n=1)
         hint = f"; did you mean {near[0]}?" if near else ""
         subparser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
     return parsed

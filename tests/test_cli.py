@@ -251,6 +251,17 @@ def test_every_command_has_its_file(command: str, capsys: pytest.CaptureFixture[
     assert capsys.readouterr().out.startswith(f"usage: harness {command} [-h]")
 
 
+def test_report_does_not_list_the_options_of_training_but_takes_them(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        main(["report", "--help"])
+    listed = set(re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE))
+    assert {"--from", "--label", "--seeds"} < listed
+    assert listed.isdisjoint({"--devices", "--num-workers", "--snapshot-every", "--trials", "--stop-early", "--set"})
+    parsed = parse_arguments(["report", "--stop-early", "byol", "--trials", "3", "tau=0.9,0.99", "--epochs", "2"])
+    assert (parsed.targets, parsed.trials, parsed.stop_early) == (["byol"], 3, True)
+    assert (parsed.grid, parsed.set) == ({"tau": [0.9, 0.99]}, {"epochs": 2})
+
+
 LIBRARIES_OF_A_COMMAND = """
 import sys
 from harness.cli import main

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 from argparse import SUPPRESS, Action, ArgumentError, ArgumentParser, BooleanOptionalAction, Namespace
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -93,11 +93,26 @@ def _spell_infinity(value: Any) -> Any:
     return str(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
-def add_study_arguments(parser: ArgumentParser) -> None:
-    """Add the arguments of `Study`."""
+def add_study_arguments(parser: ArgumentParser, *, lists_training: bool = True) -> None:
+    """Add the arguments of `Study`. Without `lists_training`, the options that define runs work, but have no help."""
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=TARGETS_HELP)
     add_profile(parser)
-    parser.add_argument(
+    add = parser.add_argument
+    add("--seeds", type=positive_int, metavar="N", help="number of seeds (in a search: for rerunning the best trials)")
+    _add_training_options(parser, lists_training)
+    _add_table_options(parser)
+
+
+def _open_group(parser: ArgumentParser, is_listed: bool, title: str, about: str | None = None) -> Callable[..., Action]:
+    """Return a function that adds an option to a new group, which the help may leave out."""
+    if is_listed:
+        return parser.add_argument_group(title, about).add_argument
+    return lambda name, **options: parser.add_argument(name, **options | {"help": SUPPRESS})
+
+
+def _add_training_options(parser: ArgumentParser, is_listed: bool) -> None:
+    add = _open_group(parser, is_listed, "experiment options", SETTINGS_HELP)
+    add(
         "--cell",
         type=lambda text: list(filter(None, text.split(","))),
         action="extend",
@@ -106,8 +121,6 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; reports "
         "always include all cells",
     )
-
-    add = parser.add_argument_group("experiment options", SETTINGS_HELP).add_argument
     add(
         "--set",
         action=_AddSetting,
@@ -136,11 +149,29 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="linear (default), knn, logistic (default for custom data), another evaluation, or none; repeat the "
         "option to add columns; the first evaluation selects the best cell",
     )
-    add("--seeds", type=positive_int, metavar="N", help="number of seeds (in a search: for rerunning the best trials)")
     add("--first-seed", type=int, metavar="N", help="start the seeds at N instead of 0; same as `--seed N`")
     add("--snapshot-every", type=int, metavar="N", help="save the encoder every N epochs; evaluate RUN@N or RUN@all")
-    add("--test", choices=["chosen", "all"], help="show test scores for each method's best cell (default) or all")
     add("--name", help="name of the experiment (default: derived from the other arguments)")
+
+    add = _open_group(parser, is_listed, "resources (do not affect run keys)")
+    add = partial(add, action=_SetVariable, type=positive_int, default=SUPPRESS, metavar="N")
+    add("--devices", const=SITE_VARIABLES["devices"], help="GPUs per run; same as %(const)s")
+    add("--num-workers", const=SITE_VARIABLES["threads"], help="CPU threads per GPU; same as %(const)s")
+
+    add = _open_group(parser, is_listed, "hyperparameter search")
+    add(
+        "--over",
+        action=_AddSetting,
+        metavar="SETTING=RANGE",
+        help="search range, such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
+    )
+    add("--trials", type=positive_int, metavar="N", help="number of trials per method (default: 20)")
+    add("--stop-early", action=BooleanOptionalAction, help="stop unpromising trials early with ASHA")
+
+
+def _add_table_options(parser: ArgumentParser) -> None:
+    add = parser.add_argument_group("table options").add_argument
+    add("--test", choices=["chosen", "all"], help="show test scores for each method's best cell (default) or all")
     add(
         "--label",
         dest="labels",
@@ -154,21 +185,6 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add("--plus-minus", choices=["range", "std"], help="± is half the range (default) or the std across seeds")
     add("--matrix", action=BooleanOptionalAction, help="show one column per value of the second --grid, or per method")
     add("--wide", action=BooleanOptionalAction, help="make the table span both columns of a two-column paper")
-
-    add = parser.add_argument_group("resources (do not affect run keys)").add_argument
-    add = partial(add, action=_SetVariable, type=positive_int, default=SUPPRESS, metavar="N")
-    add("--devices", const=SITE_VARIABLES["devices"], help="GPUs per run; same as %(const)s")
-    add("--num-workers", const=SITE_VARIABLES["threads"], help="CPU threads per GPU; same as %(const)s")
-
-    add = parser.add_argument_group("hyperparameter search").add_argument
-    add(
-        "--over",
-        action=_AddSetting,
-        metavar="SETTING=RANGE",
-        help="search range, such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
-    )
-    add("--trials", type=positive_int, metavar="N", help="number of trials per method (default: 20)")
-    add("--stop-early", action=BooleanOptionalAction, help="stop unpromising trials early with ASHA")
 
 
 def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:

@@ -9,9 +9,12 @@ from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines
 from harness.core.text import unique_notices
 
+SELECTION_HELP = "Name an experiment, or repeat the options of `harness run` that defined it, such as --grid."
+
 
 def add_arguments(parser: ArgumentParser) -> None:
-    add_study_arguments(parser)
+    add_study_arguments(parser, lists_training=False)
+    parser.add_argument_group("experiment options", SELECTION_HELP)
     parser.add_argument(
         "--from",
         dest="source",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
 from harness.core.errors import PORTING_ADVICE, ConfigError
@@ -51,19 +51,18 @@ def refuse_with_advice(word: str) -> None:
         raise ConfigError(f"there is no {noun} {word}", _ADVICE[word])
 
 
-def expand_shorthands(words: Sequence[str], usage: str) -> tuple[list[str], dict[str, str]]:
+def expand_shorthands(words: Sequence[str], own: Mapping[str, bool]) -> tuple[list[str], dict[str, str]]:
     """Rewrite `--epochs 5` and `epochs=5` as `--set=epochs=5`, and `epochs=5,10` as `--grid=epochs=5,10`.
 
     Return the arguments with the targets first, and how the user wrote each rewritten setting, for error messages.
 
     Args:
         words: the arguments after the name of the command.
-        usage: the usage line of the command, which lists its own options.
+        own: the command's own options, and whether each takes a value.
 
     """
-    usage += " [--help]"  # it lists only -h
-    own_options = re.findall(r"[\[ ](--?[\w-]+)", usage)
-    flags = re.findall(r"(--?[\w-]+)(?:\]|\s+\|)", usage)
+    own_options = list(own)
+    flags = [option for option, takes_value in own.items() if not takes_value]
     targets: list[str] = []
     options = []
     shorthands: dict[str, str] = {}

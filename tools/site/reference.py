@@ -69,7 +69,7 @@ def _describe_arguments(parser: argparse.ArgumentParser, prefix: str = "") -> It
             for choice in action._choices_actions:
                 yield _define(f"`{choice.dest}`", str(choice.help))
                 yield from _describe_arguments(action.choices[choice.dest], f"{choice.dest} ")
-        elif action.dest != "help":
+        elif action.dest != "help" and action.help != argparse.SUPPRESS:
             yield _define(f"`{prefix}{_format_argument(action)}`", str(action.help) % vars(action))
 
 
