@@ -20,6 +20,8 @@ from safetensors.torch import load_file
 from torch import nn
 
 import harness
+from harness.cli import main
+from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
@@ -27,14 +29,18 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
 from harness.methods.catalogue import build_method
+from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
 from harness.planning.plan import Plan
+from harness.planning.site import read_site
 from harness.specs.run_key import to_json_value
-from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
+from harness.tracking.records import STATE_FILE, RunsFolder, read_spec, write_spec
 from harness.training.checkpoint import LastState, save_last_state
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
 from tests.support.messages import mentions, raises_naming
+from tests.support.written_runs import write_run
 
 TOP1, VALIDATION = "linear.top1", "linear.valid.top1"
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
@@ -240,8 +246,28 @@ def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monke
     runs = RunsFolder(home / "runs")
     state = LastState(build_method(read_spec(runs, ENCODER), 10).state_dict(), 20, 10)
     save_last_state(runs.attempt_folder(ENCODER) / STATE_FILE, state)  # the earlier version kept none
-    examples = [one for one in read_examples() if "ray" not in one.split()]  # see promises/test_whole_table.py
+    # promises/test_whole_table.py runs the example for Ray, and the next test the one for an exported file
+    examples = [one for one in read_examples() if "ray" not in one.split() and "byol.pth" not in one]
     assert len(examples) >= 4
     for example in examples:
         exec(example, {})
     assert "torch.Size([2, 64])" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("outside_checkout")
+def test_the_documented_lines_load_an_exported_encoder_in_torchvision() -> None:
+    (cell_seed,) = expand_table("5b", "imagenet", seeds=1, cell="byol").cell_seeds
+    runs = read_site().runs
+    ours = ResNet("resnet50").eval()
+    write_spec(runs, cell_seed.encoder)
+    write_run(runs, cell_seed.encoder)
+    save_tensors(runs.encoder_file(cell_seed.encoder_key), ours.state_dict())
+
+    (command,) = re.findall(r"^harness (export .+)", (CHECKOUT / "docs" / "python.md").read_text(), re.MULTILINE)
+    assert main(command.split()) == 0
+    (example,) = (example for example in read_examples() if "byol.pth" in example)
+    names: dict[str, Any] = {}
+    exec(example, names)
+    images = torch.randn(2, 3, 64, 64)
+    torch.testing.assert_close(names["model"](images), ours(images))
