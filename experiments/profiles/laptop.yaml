@@ -139,7 +139,7 @@ own:
   simclr_r50_1000ep_places365:
     schedule.epochs: {value: 400}
   finetune_semi: &few_labels   # 30 epochs would be only 10 to 51 steps; chosen for all methods together (docs/results/README.md)
-    epochs: {value: [300], when: &few {data.train: [simclr-1, balanced-1, balanced-2, balanced-5], steps: null}}
+    epochs: {value: [300], when: &few {data.train: [simclr-1, balanced-1, balanced-2, balanced-5]}}
     learning_rates: {value: [0.05, 0.2, 0.8], when: *few}
   finetune_imagenet: *few_labels
   linear_places365:

@@ -202,12 +202,24 @@ def test_the_general_rule_is_the_fallback_for_a_recipe_specific_rule(tuned_profi
 def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
     """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared.
 
-    The exception is the optimal predictor, which cannot be computed with the usual heads.
+    One exception is the optimal predictor, which cannot be computed with the usual heads. The other is the share of
+    labels for fine-tuning, which distinguishes the columns of a table and not its rows.
     """
     *_, sections = Profile.read(profile).files[0]
-    of_recipes = [rules for name, rules in sections.items() if name.startswith(("pretrain", "own."))]
-    rules = [rule.value for section in of_recipes for rule in section.values()]
-    assert {name for rule in rules for name in rule.when} <= {"data.is_toy", "objective.predictor_fit"}
+    for section, rules in sections.items():
+        conditions = {name for rule in rules.values() for name in rule.value.when}
+        if section in ("own.finetune_semi", "own.finetune_imagenet"):
+            assert conditions <= {"data.train"}
+        elif section.startswith(("pretrain", "own.")):
+            assert conditions <= {"data.is_toy", "objective.predictor_fit"}
+
+
+@pytest.mark.parametrize("table", ["2a", "fractions"])
+def test_all_methods_get_the_same_length_and_learning_rates_for_the_same_labels(table: str) -> None:
+    grids: dict[str, set[tuple[float, int]]] = {}
+    for cell_seed in expand_table(table, "laptop").cell_seeds:
+        grid = {(candidate.learning_rate, candidate.epochs) for candidate in cell_seed.candidates}
+        assert grid == grids.setdefault(cell_seed.evaluation.data.train, grid), cell_seed.cell
 
 
 @pytest.mark.slow
