@@ -10,7 +10,9 @@ from typing import NamedTuple
 
 SCRIPT_SIGNS = {"sub": "_", "sup": "^"}
 FORMULA = re.compile(r"((?<!\\)\$(?:\\.|[^$\\])+\$)")
-_GREEK_SUBSCRIPT = re.compile(r"(?<=[\u0391-\u03c9])_([A-Za-z0-9]+)")  # our own labels write τ_base without LaTeX
+# Our own labels write τ_base without LaTeX. Lowering only a part of a number, as in λ_1.5, would change the number.
+PLAIN_SUBSCRIPT = r"_([A-Za-z0-9]+)(?![A-Za-z0-9]|[.,+-]\d)"
+_GREEK_SUBSCRIPT = re.compile(rf"(?<=[\u0391-\u03c9]){PLAIN_SUBSCRIPT}")
 _GREEK = (
     "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi pi rho sigma tau upsilon phi chi psi "
     "omega Gamma Delta Theta Lambda Xi Pi Sigma Upsilon Phi Psi Omega"
@@ -50,6 +52,10 @@ _SMALL = {
     "sup": dict(zip("0123456789+-", "⁰¹²³⁴⁵⁶⁷⁸⁹⁺⁻", strict=True)),
 }
 _FONT = re.compile(r"\\(?:math(?:rm|it|bf|sf|tt|cal|bb)|text(?:rm|it|bf|sf|tt|sc)?|emph|boldsymbol|operatorname)(?=\{)")
+# A root or fraction fits on one line only if its operands are single numbers or letters, and nothing touches it.
+_OPERAND = r"\{(√?(?:[\d.]+|\w[\u0302-\u0304]?))\}"
+_ROOT = re.compile(rf"(?<![_^])\\sqrt{_OPERAND}(?![\w^])")
+_FRACTION = re.compile(rf"(?<![\w^}}])\\frac{_OPERAND}{_OPERAND}(?![\w^{{])")
 _SCRIPT = re.compile(r"([_^])(\{[^{}]*\}|[^{}])")
 
 
@@ -99,8 +105,8 @@ def _read_formula(formula: str) -> list[Piece]:
     text = _FONT.sub("", formula[1:-1])
     text = re.sub(r"\\([A-Za-z]+)(?: (?=[A-Za-z]))?", _replace_command, text)
     text = re.sub(r"\\(bar|hat|tilde)\{(.)\}", lambda accent: accent[2] + _ACCENTS[accent[1]], text)
-    text = re.sub(r"\\sqrt\{(\w+)\}", r"√\1", text)
-    text = re.sub(r"\\frac\{([^{} +-]+)\}\{([^{} +-]+)\}", r"\1/\2", text)
+    text = _ROOT.sub(r"√\1", text)
+    text = _FRACTION.sub(r"\1/\2", text)
     if re.search(r"\\[A-Za-z_]", text):
         return [Piece(formula)]
     text = re.sub(r"(?<![_^])\{([^{}]*)\}", r"\1", _replace_escapes(text))
@@ -120,7 +126,7 @@ def _read_formula(formula: str) -> list[Piece]:
 def _replace_command(command: re.Match[str]) -> str:
     name = _SYNONYMS.get(command[1], command[1])
     if name in _OPERATORS:
-        return command[0].removeprefix("\\")
+        return command[0].replace(f"\\{name}", f"{{{name}}}")  # the braces keep a subscript together
     return SYMBOLS.get(name, command[0])
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness.config.experiment.labels import is_latex
 from harness.core.errors import ConfigError
-from harness.core.formulas import SYMBOLS
+from harness.core.formulas import PLAIN_SUBSCRIPT, SYMBOLS
 from harness.core.paths import definitions_root
 from harness.core.text import escape_controls
 from harness.reporting.formats.text_table import (
@@ -319,7 +319,7 @@ _MINUS = "\u2212"
 _ACCENTS = dict(
     zip("\u0300\u0301\u0302\u0303\u0304\u0306\u0307\u0308\u030a\u030b\u030c\u0327", "`'^~=u.\"rHvc", strict=True)
 )
-_ESCAPED_SUBSCRIPT = re.compile(r"\$(\\[A-Za-z]+)\$\\_([A-Za-z0-9]+)")
+_ESCAPED_SUBSCRIPT = re.compile(r"\$(\\[A-Za-z]+)\$\\" + PLAIN_SUBSCRIPT)
 _LETTERS = {"ß": "ss", "ø": "o", "Ø": "O", "æ": "ae", "Æ": "AE", "œ": "oe", "ł": "l", "Ł": "L"}
 _ESCAPES = {
     **{letter: f"\\{letter}" for letter in "&%$#_{}"},

@@ -121,6 +121,7 @@ def test_no_row_of_a_long_table_runs_off_the_page(table: Build, tmp_path: Path, 
     [
         ("Table 5-a: -0.6 to -1, ResNet-50, --", "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"),
         ("1e-06 or 1.5e-06", "$10^{-6}$ or $1.5\\cdot10^{-6}$"),
+        ("λ_1, not λ_1.5", "$\\lambda_{\\mathrm{1}}$, not $\\lambda$\\_1.5"),
         ("commit 12e4567", "commit 12e4567"),
         ("Hénaff Ω 中", "H\\'{e}naff $\\Omega$ [U+4E2D]"),
     ],
