@@ -149,10 +149,11 @@ class Usage:
     @cached_property
     def _tables(self) -> dict[str, Path]:
         """Return the file with the run keys of each table that has been written with this profile, by its name."""
-        details = f"{SUPPORTING_FOLDER}/*.{DETAILS_SUFFIX}"
-        files = [*report_folder(self._profile).glob(details)]
-        for variant in (self._profile, REPORT_FOLDER):
-            files += self._site.experiments.glob(f"*/{variant}/{details}")
+        files: list[Path] = []
+        for details in (f"*.{DETAILS_SUFFIX}", f"{SUPPORTING_FOLDER}/*.{DETAILS_SUFFIX}"):  # 0.6 had no subfolder
+            files += report_folder(self._profile).glob(details)
+            for variant in (self._profile, REPORT_FOLDER):
+                files += self._site.experiments.glob(f"*/{variant}/{details}")
         return {file.name.removesuffix(f".{DETAILS_SUFFIX}"): file for file in sorted(files)}
 
     def _list_recorded(self, owner: Owner) -> set[str]:

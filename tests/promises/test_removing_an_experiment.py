@@ -82,6 +82,17 @@ def test_a_table_that_was_only_reported_keeps_its_numbers(
     assert keys <= list_runs(workspace)
 
 
+def test_a_table_with_its_details_at_the_former_path_keeps_its_numbers(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine")
+    workspace.do("report 5b")
+    before = workspace.show("5b").numbers
+    assert before
+    folder = workspace.root / "tables/built/laptop"
+    (folder / "supporting/table5b.details.csv").rename(folder / "table5b.details.csv")
+    workspace.do("clean mine --yes")
+    assert workspace.show("5b").numbers == before
+
+
 def test_the_figures_of_another_table_stay(workspace: Workspace) -> None:
     workspace.do("run 5a --set lr=0.1 --cell untrained --name table5a-low")
     figure = workspace.root / "tables/built/laptop/figure3a-low.svg"
