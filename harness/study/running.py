@@ -60,7 +60,7 @@ def plan_execution(resolved: ResolvedStudy, site: Site, say: Say) -> Plan:
     requested = [add_paper_names(table_spec) for table_spec in resolved.requested]
     plan = plan_runs(requested, resolved.profile, site)
     local = _find_other_machine(plan, site)
-    if local is None or local.memory_gb or resolved.patterns:
+    if local is None or local.memory_gb or resolved.selection:
         return plan
     affordable = []
     for table_spec in requested:

@@ -136,15 +136,26 @@ class ResolvedStudy:
         layouts = {table_spec.table: build_layout(table_spec) for table_spec in self.table_specs}
         return {name: layouts.get(name) or read_table_layout(name) for name in self.experiments}
 
+    @property
+    def selection(self) -> list[str]:
+        """Return the patterns that name cells to run, without those that leave cells out."""
+        return [one for one in self.patterns if not (one.startswith(EXCLUSION_PREFIX) and ":" in one)]
+
+    @property
+    def runs_all_trials(self) -> bool:
+        """Return whether no cells are named, and no trial of a search is left out."""
+        requested = {one.table: one.cells for one in self.requested}
+        searches = map(restrict_to_requested, self.unfinished_searches)
+        return not self.selection and all(requested.get(one.table, ()) == one.cells for one in searches)
+
     @cached_property
     def requested(self) -> list[TableSpec]:
         """Return the experiments, restricted to the cells to run."""
         table_specs = list(map(restrict_to_requested, self.table_specs))
-        exclusions = [one for one in self.patterns if one.startswith(EXCLUSION_PREFIX) and ":" in one]
-        if patterns := [one for one in self.patterns if one not in exclusions]:
-            matching = _match_cells(patterns, table_specs)
+        if self.selection:
+            matching = _match_cells(self.selection, table_specs)
             table_specs = [one.with_cells(matching) for one in table_specs]
-        if exclusions:
+        if exclusions := [one for one in self.patterns if one not in self.selection]:
             table_specs = _exclude_cells(exclusions, table_specs)
         return [one for one in table_specs if one.cells]
 

@@ -168,6 +168,8 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     said = capfd.readouterr().out
     assert len(executed) == 2, "a CPU has begun to fine-tune"
     assert any(mentions(line, 12, "--cell '*'") for line in said.splitlines()), "12 cells are left out"
+    assert main([*command, "--cell", "no-*:linear_custom.mine_cars"]) == 1
+    assert len(executed) == 2, "leaving out a cell has added others"
     main([*command, "--cell", "*"])
     assert executed[2:] == ["finetune_custom.mine_caltech101"]
     assert mentions(capfd.readouterr().out, find_machine("cpu", "here").device)

@@ -144,6 +144,16 @@ def test_each_method_has_its_own_winner(
 
 
 @pytest.mark.usefixtures("scorers")
+def test_only_a_search_that_leaves_out_trials_waits_with_its_final_table() -> None:
+    command = ["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.4", "--seeds", "1"]
+    assert main([*command, "--cell", "no-a:*0.4"]) == 0
+    assert not Study("a").resolved.finals
+    assert main(["run", "a", "5b", "--seeds", "1", "--cell", "no-table5b:*"]) == 0
+    tested = Study("a").results().query(f"experiment == 'a.best' and cell == '{BYOL}' and metric == 'linear.top1'")
+    assert list(tested["value"]) == [30]
+
+
+@pytest.mark.usefixtures("scorers")
 def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     baseline = f"{SIMCLR}-base_lr0.1"
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.4", "--baseline", baseline]) == 0
