@@ -107,4 +107,5 @@ def tabulate_differences(table_specs: Iterable[TableSpec], frame: pd.DataFrame) 
             values = [found.baseline.cell, found.by_seed.get(seed), found.ours, low, high]
         for name, value in zip(DIFFERENCE_COLUMNS, values, strict=True):
             columns[name].append(value)
-    return frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS[1:], float))
+    frame = frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS[1:], float))
+    return frame.copy()  # `astype` stores each column separately, and pandas would warn when another is added

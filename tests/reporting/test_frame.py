@@ -95,6 +95,12 @@ def test_results_name_the_method_of_every_row_without_its_swept_values(
     assert frame.groupby("cell")["method"].first()[list(methods)].to_dict() == methods
 
 
+@pytest.mark.slow
+@pytest.mark.filterwarnings("error::pandas.errors.PerformanceWarning")
+def test_the_results_of_all_tables_come_without_a_warning_from_pandas() -> None:
+    assert harness.results("tables", seeds=1)["method"].notna().all()
+
+
 @pytest.mark.usefixtures("outside_checkout")
 def test_a_swept_setting_of_a_method_never_replaces_another_column() -> None:
     Path("mine.py").write_text(
