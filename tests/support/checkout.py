@@ -106,4 +106,5 @@ def checkout_with_golden_home(folder: Path) -> Checkout:
 def csv_matches_golden(built: Path, kept: Path) -> bool:
     """Return whether a table's details contain everything that an earlier version wrote; new columns are allowed."""
     now, then = (pd.read_csv(path, dtype=str) for path in (built, kept))
+    then["metric"] = then["metric"].replace("linear_imagenet.top1", "linear.top1")  # the name that is shown today
     return bool(now[list(then)].equals(then))

@@ -79,6 +79,9 @@ def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     logged = {
         point.step: point.metrics for point in MetricLog(runs.attempt_folder(config["key"]) / "spool.jsonl").read()
     }
+    for metrics in logged.values():
+        if "pretrain.spread" in metrics:  # Ray Tune gets the name that tables show
+            metrics["pretrain.output_std"] = metrics.pop("pretrain.spread")
     reported = [report for report in reports if "update" in report]
     assert [report["update"] for report in reported] == list(logged), "the whole curve, and each step once"
     assert all(report.items() >= logged[report["update"]].items() for report in reported)
