@@ -24,7 +24,7 @@ from harness.study.study import Study
 from tests.support.messages import mentions, raises_naming
 
 BYOL = "byol_r50_300ep"
-PLAN_OPTIONS = ("command", "json", "yaml", "runs", "details", "gpu", "gpus")
+PLAN_OPTIONS = ("command", "command_line", "json", "yaml", "runs", "details", "gpu", "gpus")
 
 
 @pytest.fixture(autouse=True)
