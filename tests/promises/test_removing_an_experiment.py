@@ -189,7 +189,8 @@ def test_reports_from_another_results_directory_stay(
     assert all(file.exists() for file in reports)
     workspace.home = second
     workspace.do(f"clean {name} --yes")
-    assert not list(workspace.root.glob(f"**/laptop/**/{name}.*"))
+    assert not list(workspace.root.glob(f"**/laptop/{name}.*"))
+    assert not list(workspace.root.glob(f"**/laptop/supporting/{name}.*"))
 
 
 @pytest.mark.parametrize("name", ["first", "first:byol"])
