@@ -23,6 +23,7 @@ from harness.reporting.page import Page, render_page, typeset_powers, write_page
 from harness.reporting.page_runs import CURVE_TITLES, collect_curves, server_address
 from harness.reporting.table import build_table
 from harness.specs.kinds import get_metric
+from harness.specs.metric_names import shown_name
 from harness.tracking.records import PICTURE_FILE, MetricPoint
 from harness.tracking.results_file import ResultsFile
 from tests.support.messages import mentions
@@ -115,7 +116,7 @@ def small() -> Page:
 def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
     for table in report.tables:
         places = {
-            (td.attributes["data-cell"], td.attributes["data-metric"]): td
+            (td.attributes["data-cell"], shown_name(td.attributes["data-metric"])): td
             for td in page.one("article", id=f"table{table.layout.table}").all("td")
             if "data-status" in td.attributes
         }
@@ -125,7 +126,7 @@ def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
             td = places[f"{row['table']}:{row['cell']}", row["metric"]]
             assert td.attributes["data-status"] == row["status"]
             if row["ours"]:
-                printed = get_metric(row["metric"]).format_value(float(row["ours"]))
+                printed = get_metric(td.attributes["data-metric"]).format_value(float(row["ours"]))
                 assert td.text.strip().startswith(typeset_powers(printed))
             assert any(td.all("button")) == bool(row["run_keys"])
 

@@ -254,7 +254,7 @@ def test_group_norm_is_refused_for_supervised_training_of_a_timm_encoder() -> No
 @pytest.mark.slow
 def test_the_table_names_the_method_that_lacks_a_setting() -> None:
     legend = read_legend(Study(method=["byol", "moco"], set={"head_bias": True}, name="mine"))
-    (line,) = (line for line in legend if mentions(line, "head_bias"))
+    (line,) = (line for line in legend if mentions(line, "Head bias"))
     assert mentions(line, "MoCo")
     assert not mentions(line, "BYOL")
 

@@ -285,7 +285,7 @@ def test_the_notes_name_a_method_that_a_setting_does_not_reach() -> None:
     assert [spec.objective.temperature for spec in pretrainings(study).values()] == [0.5, None]
     assert any(mentions(note, "objective.temperature", "VICReg") for note in study.plan().notes)
     legend = study.report().tables["mine"].layout.legend
-    assert any(mentions(line, "temperature", "VICReg") for line in legend)
+    assert any(mentions(line, "Temperature", "VICReg") for line in legend)
 
 
 @pytest.mark.soak
