@@ -21,6 +21,7 @@ from hypothesis.internal.conjecture import providers
 
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.table_spec import TableSpec
+from harness.config.site_settings import SITE_VARIABLES
 from harness.core import files
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -328,6 +329,16 @@ def _forget_datasets_of_test() -> Iterator[None]:
     """Forget the datasets of a test when it ends, so that a later test can use their names for folders."""
     with mock.patch.dict("harness.specs.datasets._local"):
         yield
+
+
+@pytest.fixture(autouse=True)
+def _restore_site_variables() -> Iterator[None]:
+    """Undo what options such as `--submit` set in the environment of a command that runs in the test's process."""
+    before = {name: os.environ[name] for name in SITE_VARIABLES.values() if name in os.environ}
+    yield
+    for name in SITE_VARIABLES.values():
+        os.environ.pop(name, None)
+    os.environ.update(before)
 
 
 @pytest.fixture
