@@ -225,7 +225,8 @@ def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
 @needs_pdflatex
 def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
     write_table(table(), tmp_path)
-    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 @\\input table5b.numbers \\input table5b @"
+    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 "
+    body += "@\\input supporting/table5b.numbers \\input table5b @"
     _, between, _ = re.split(r"\\OT1/\S+ @\n", compile_paper(tmp_path, body).log)
     assert "\\glue" not in between
 

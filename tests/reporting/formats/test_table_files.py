@@ -50,8 +50,9 @@ def read_csv(table: Table) -> pd.DataFrame:
 
 
 def read_markdown(table: Table) -> list[list[str]]:
-    """Return the headings and the rows, without bold type and escapes."""
-    lines = [line for line in render_markdown(table).splitlines() if line.startswith("|")]
+    """Return the headings and the rows, without bold type and escapes, and with subscripts as in CSV files."""
+    text = re.sub(r"<sub>(\w+)</sub>", r"_\1", render_markdown(table))
+    lines = [line for line in text.splitlines() if line.startswith("|")]
     del lines[1]
     return [[re.sub(r"(?<!\\)\*\*|\\", "", cell).strip() for cell in line.split("|")[1:-1]] for line in lines]
 
