@@ -87,8 +87,11 @@ def split_scripts(text: str) -> list[Piece]:
     pieces: list[Piece] = []
     for part in FORMULA.split(text):
         pieces += _read_formula(part) if FORMULA.fullmatch(part) else _read_words(part)
-    neighbours = groupby((piece for piece in pieces if piece.text), key=attrgetter("script"))
-    return [Piece("".join(piece.text for piece in same), script) for script, same in neighbours]
+    pieces = [piece for piece in pieces if piece.text]
+    joined = []
+    for script, neighbours in groupby(pieces, key=attrgetter("script")):
+        joined.append(Piece("".join(piece.text for piece in neighbours), script))
+    return joined
 
 
 def _read_words(text: str) -> list[Piece]:

@@ -196,10 +196,11 @@ def _exclude_cells(exclusions: Sequence[str], table_specs: Sequence[TableSpec]) 
     excluded = _match_names(exclusions, known)
     if excluded.issuperset(known):
         raise ConfigError(f"--cell: {join_words(exclusions)} would leave no cell")
-    return [
-        one.with_cells([cell for cell in one.cells if f"{EXCLUSION_PREFIX}{one.name}:{cell}" not in excluded])
-        for one in table_specs
-    ]
+    remaining = []
+    for one in table_specs:
+        cells = [cell for cell in one.cells if f"{EXCLUSION_PREFIX}{one.name}:{cell}" not in excluded]
+        remaining.append(one.with_cells(cells))
+    return remaining
 
 
 def _match_names(patterns: Sequence[str], known: Sequence[str]) -> set[str]:
