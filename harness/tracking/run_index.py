@@ -74,6 +74,13 @@ def list_profiles_with_runs(home: Path, runs: RunsFolder, experiment: str, besid
     return profiles
 
 
+def has_replaced_cells(home: Path, table_spec: TableSpec) -> bool:
+    """Return whether an experiment has been redefined with other cells, but not run with this profile since."""
+    indexed = {name.rpartition(":")[0] for name in read_index(home, table_spec.profile, table_spec.name)}
+    cells = set(table_spec.cells)
+    return bool(indexed - cells and cells - indexed)
+
+
 def list_keys(index: Index) -> set[str]:
     return set().union(*index.values())
 

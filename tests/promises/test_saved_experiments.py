@@ -86,6 +86,17 @@ def test_a_name_with_several_profiles_needs_one(workspace: Workspace) -> None:
     assert read_plan(workspace, "mine") == ("other", 1, 0)
 
 
+@pytest.mark.parametrize("grid", ["tau=0,1 --set epochs=3", "lr=0.1,0.2"], ids=["same cells", "other cells"])
+def test_a_redefinition_leaves_the_table_of_another_profile(workspace: Workspace, grid: str) -> None:
+    workspace.do("sweep byol --grid tau=0,1 --name mine --profile other")
+    written = read_table(workspace, "mine", "other")
+    workspace.do(f"sweep byol --grid {grid} --name mine")
+    workspace.do("report mine --profile other")
+    assert read_table(workspace, "mine", "other") == written != {}
+    workspace.do("run mine --profile other")
+    assert read_table(workspace, "mine", "other") != written
+
+
 def test_a_table_of_the_papers_inherits_no_profile(workspace: Workspace) -> None:
     workspace.do("run 1a --profile other --cell byol")
     assert read_plan(workspace, "1a")[0] == "laptop"
