@@ -15,7 +15,7 @@ import torch
 from harness.core.lease import read_lease
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.launch.native_output import NCCL_TIMEOUT
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import Record, RunsFolder, read_spec
 from tests.support.checkout import Checkout
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.gpu import check_against_cpu, read_losses
@@ -108,10 +108,11 @@ def test_a_table_from_jpegs_on_two_gpus_survives_a_crash(
     assert describe_machines(found) == {"pretrain": (MODELS["h100"].name, 2), "linear": (MODELS["h100"].name, 1)}
     assert (checkpoint.parents[2] / "attempt-2").exists()
     on_cpu = compute_on_cpu(checkout, "run", *TABLE)
+    runs = RunsFolder(checkout.home / "runs")
     for record in found.values():
-        assert (record.spec["precision"], record.environment["compiled"]) == (precision, compiles)
+        assert (read_spec(runs, record.key).precision, record.environment["compiled"]) == (precision, compiles)
         assert len(read_losses(on_cpu, record.key)) > 1
-        check_against_cpu(record.key, RunsFolder(checkout.home / "runs"), on_cpu, within)
+        check_against_cpu(record.key, runs, on_cpu, within)
 
 
 def plant_once(checkout: Checkout, marker: Path, fault: str) -> None:
