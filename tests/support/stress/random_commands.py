@@ -48,10 +48,12 @@ TRAININGS = (
     "run byol --grid width=1,2",
     "search byol --over lr=log:0.1:1 --trials 2",
 )
+# A table shows the untrained encoder once any experiment has evaluated it, so a new results directory must run it too.
+AUGMENTATION_CELLS = "byol_baseline,byol_remove_color,byol_crop_only,untrained"
 TABLES = {
     TABLE: f"run {TABLE} --cell byol,simclr,untrained,pred_ema_beta1,no-{TABLE}:pred_ema_beta1",
     "table1a-x": "run table1a --name table1a-x",
-    "table17-x": f"run table17 --cell byol_baseline,byol_remove_color,byol_crop_only {JITTER} --name table17-x",
+    "table17-x": f"run table17 --cell {AUGMENTATION_CELLS} {JITTER} --name table17-x",
 }
 UNNAMED = (  # several of them have the same stem
     "sweep lr=0.2,0.4",
