@@ -10,7 +10,8 @@ from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm, print_table, text_table
-from harness.config.experiment.definition import name_owner, saved_names
+from harness.config.experiment.definition import name_owner
+from harness.config.experiment.reading import saved_names
 from harness.config.saving import forget_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path

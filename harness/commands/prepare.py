@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from harness.commands.arguments import positive_int
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.config.find_files import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import print_line

@@ -16,17 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import (
-    DATASETS_FILE,
-    Experiment,
-    Imports,
-    find_saved_file,
-    format_yaml,
-    name_owner,
-    read_experiment,
-    read_saved,
-)
+from harness.config.experiment.definition import Experiment, Imports, format_yaml, name_owner
 from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.config.experiment.reading import DATASETS_FILE, find_saved_file, read_experiment, read_saved
 from harness.config.experiment.saved_state import STATE_FILE, WORDING_KEYS, SavedState, Setup, hash_settings, read_state
 from harness.config.find_files import (
     EXPERIMENT_FILE,

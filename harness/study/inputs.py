@@ -14,15 +14,9 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.experiment.definition import (
-    ENCODER_KEYS,
-    NO_EVALUATION,
-    Experiment,
-    locate_input,
-    name_owner,
-    read_saved,
-)
+from harness.config.experiment.definition import ENCODER_KEYS, NO_EVALUATION, Experiment, name_owner
 from harness.config.experiment.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
+from harness.config.experiment.reading import locate_input, read_saved
 from harness.config.find_files import (
     DATASET_PREFIX,
     IMPORT_PREFIX,

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import name_owner, read_saved
+from harness.config.experiment.definition import name_owner
+from harness.config.experiment.reading import read_saved
 from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder
 from harness.core.errors import ConfigError

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import FINAL_SUFFIX, name_owner, saved_names
+from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
+from harness.config.experiment.reading import saved_names
 from harness.config.saving import REPORT_FOLDER, list_saved_files, read_saving_time
 from harness.core.errors import ConfigError
 from harness.core.files import read_file

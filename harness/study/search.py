@@ -13,8 +13,9 @@ from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, find_experiment, name_owner
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, name_owner
 from harness.config.experiment.labels import lower_heading, title_row, title_settings
+from harness.config.experiment.reading import find_experiment
 from harness.config.find_files import short_name
 from harness.config.settings.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError

@@ -18,18 +18,9 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.experiment.definition import (
-    ENCODER_KEYS,
-    Experiment,
-    check_experiment,
-    format_yaml,
-    is_method_file,
-    read_experiment,
-    read_saved,
-    read_saved_datasets,
-    saved_names,
-)
+from harness.config.experiment.definition import ENCODER_KEYS, Experiment, check_experiment, format_yaml, is_method_file
 from harness.config.experiment.encoders import ENCODER, read_description
+from harness.config.experiment.reading import read_experiment, read_saved, read_saved_datasets, saved_names
 from harness.config.experiment.saved_state import Setup
 from harness.config.find_files import (
     EXPERIMENT_FILE,

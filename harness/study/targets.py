@@ -19,14 +19,10 @@ from harness.config.experiment.definition import (
     FINAL_SUFFIX,
     Experiment,
     find_base,
-    find_experiment,
     find_recipe,
     is_method_file,
     name_owner,
-    read_experiment,
     read_table,
-    recall_command,
-    saved_names,
     table_ids,
 )
 from harness.config.experiment.display import DISPLAY_OPTIONS
@@ -41,6 +37,7 @@ from harness.config.experiment.options import (
     use_finished_seeds,
     use_full_names,
 )
+from harness.config.experiment.reading import find_experiment, read_experiment, recall_command, saved_names
 from harness.config.experiment.saved_state import list_profiles
 from harness.config.find_files import (
     PAPER_PROFILE,

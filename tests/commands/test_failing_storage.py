@@ -11,7 +11,8 @@ import pytest
 import torch
 
 from harness.cli import main
-from harness.config.experiment.definition import EXPERIMENT_FILE, read_saved
+from harness.config.experiment.reading import read_saved
+from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
 from harness.core.files import write_atomically
 from harness.models.resnet import ResNet

@@ -9,7 +9,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.study.study import Study
 from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder

@@ -12,7 +12,7 @@ import torch
 
 import harness
 from harness.cli import main
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.study.study import Study

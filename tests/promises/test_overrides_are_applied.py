@@ -17,7 +17,7 @@ import pytest
 import harness
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.planning.cost import read_network_costs
 from harness.reporting.winners import describe_edges
 from tests.support.messages import mentions

@@ -36,7 +36,7 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.config.expansion.expand import expand_experiment, expand_table
-from harness.config.experiment.definition import read_experiment
+from harness.config.experiment.reading import read_experiment
 from harness.core.errors import UserError
 from harness.data.preparation.convert import ImageConverter
 from harness.data.preparation.prepare import prepare_custom_dataset

@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 
-from harness.config.experiment.definition import EXPERIMENT_FILE, CellEntry, Experiment, format_yaml, saved_names
+from harness.config.experiment.definition import CellEntry, Experiment, format_yaml
+from harness.config.experiment.reading import saved_names
+from harness.config.find_files import EXPERIMENT_FILE
 from harness.core.errors import ConfigError
 from harness.specs.datasets import assume_datasets, dataset_facts, find_dataset, original_facts
 from harness.specs.method_file import read_method

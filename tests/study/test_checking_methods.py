@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from harness.cli import main
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.execution import method_check
 from harness.planning.site import read_site
 from harness.study.report import Report

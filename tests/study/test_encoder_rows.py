@@ -16,8 +16,8 @@ import pytest
 import harness
 from harness.cli import main, parse_arguments
 from harness.config.expansion.expand import expand_experiment, expand_table
-from harness.config.experiment.definition import saved_names
 from harness.config.experiment.naming import complete_name
+from harness.config.experiment.reading import saved_names
 from harness.config.saving import save_experiment
 from harness.data.preparation import inventory
 from harness.planning.machines import find_machine

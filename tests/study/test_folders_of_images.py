@@ -13,7 +13,7 @@ import torch
 import harness
 from harness.cli import main
 from harness.config.expansion.expand import expand_experiment, expand_table
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.config.site_settings import experiments_folder
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.prepared_dataset import Dataset

@@ -16,7 +16,7 @@ import pytest
 import harness
 from harness.cli import main, parse_arguments
 from harness.config.expansion.expand import expand_experiment, expand_table
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.config.saving import save_experiment
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError

@@ -14,7 +14,7 @@ from matplotlib.figure import Figure
 import harness
 from harness.cli import main
 from harness.config.experiment.cells import UNTRAINED_CELL
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.planning.plan import Plan
 from harness.reporting.formats.markdown import render_markdown
 from harness.study.report import Report

@@ -17,7 +17,7 @@ from PIL import Image
 
 import harness
 from harness.cli import main
-from harness.config.experiment.definition import saved_names
+from harness.config.experiment.reading import saved_names
 from harness.config.find_files import profile_names
 from harness.core.text import Say
 from harness.planning.gpus import ClusterGpus

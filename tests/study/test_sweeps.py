@@ -13,9 +13,9 @@ from matplotlib.figure import Figure
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.experiment.definition import find_experiment
 from harness.config.experiment.labels import title_settings
 from harness.config.experiment.naming import complete_name
+from harness.config.experiment.reading import find_experiment
 from harness.config.site_settings import experiments_folder
 from harness.reporting.figures.drawing import fit_label
 from harness.reporting.winners import find_winners

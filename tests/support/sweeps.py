@@ -12,7 +12,7 @@ import pytest
 from harness.cli import main
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import EXPERIMENT_FILE
+from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
 from harness.study.search import recall_experiment
 from harness.tracking.records import Record

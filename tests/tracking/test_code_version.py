@@ -19,7 +19,7 @@ import pytest
 
 import harness
 from harness.config.expansion.expand import expand_experiment
-from harness.config.experiment.definition import find_experiment
+from harness.config.experiment.reading import find_experiment
 from harness.specs.base import RunSpec
 from harness.specs.kinds import find_kinds
 from harness.tracking import code_version

@@ -21,8 +21,9 @@ from harness.config.experiment.cells import (
     vary_rows,
 )
 from harness.config.experiment.custom_rows import repeat_cells
-from harness.config.experiment.definition import NO_EVALUATION, Experiment, find_experiment, read_table
+from harness.config.experiment.definition import NO_EVALUATION, Experiment, read_table
 from harness.config.experiment.encoders import read_description
+from harness.config.experiment.reading import find_experiment
 from harness.config.settings.layers import list_values
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.config.settings.profile import Profile

@@ -3,54 +3,39 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
 import yaml
 
 from harness.config.experiment.display import Display
-from harness.config.experiment.saved_state import Setup, hash_settings, read_state
+from harness.config.experiment.saved_state import Setup, hash_settings
 from harness.config.find_files import (
-    EXPERIMENT_FILE,
     USUAL_RECIPES,
-    check_encoder_word,
-    check_images_word,
     experiment_file_names,
     folder_for_kind,
     is_file_name,
-    map_values,
     read_experiment_file,
-    read_user_file,
     short_name,
 )
-from harness.config.find_methods import BUILT_IN_METHODS, list_methods, resolve_short_names
+from harness.config.find_methods import BUILT_IN_METHODS, list_methods
 from harness.config.settings.layers import DATASET, Stated, make_layer, spell_out
-from harness.config.settings.names import EVALUATION_PREFIX, NameResolver, Scope
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.config.settings.search import SearchConfig, list_trials
-from harness.config.site_settings import experiments_folder
 from harness.config.yaml_document import YamlDocument, find_nearest_key
 from harness.core.errors import ConfigError
-from harness.core.files import (
-    read_file,
-    shared_path_exists,
-)
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
 from harness.core.text import escape_controls
 from harness.specs.bounds import NonNegativeInt
-from harness.specs.datasets import DatasetFacts, remember_datasets
-from harness.specs.pretraining_checks import ENCODER_NAMES
 
 NO_EVALUATION = "none"
 CUSTOM_DATA_EVALUATION = "logistic_probe"
 DEFAULT_EVALUATION = "linear_imagenet"
 DEFAULT_RECIPE = USUAL_RECIPES["byol"]
-DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
 # written to the file of an experiment in which options have replaced values of its cells, which is otherwise refused
 OVERRIDES_CELLS = "overrides_cells"
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
@@ -60,7 +45,7 @@ Imports = dict[str, dict[str, str]]
 MAX_SEEDS = 1000  # more is almost certainly a typo
 MAX_TRIALS = 1000  # likewise
 MAX_NAME_LENGTH = 100
-_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
+NAME_PATTERN = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -413,7 +398,7 @@ def _find_overridden(experiment: Experiment, cell: CellEntry) -> tuple[str, str]
     return None
 
 
-def _refuse_overridden_cells(experiment: Experiment, first: int) -> None:
+def refuse_overridden_cells(experiment: Experiment, first: int) -> None:
     """Raise ConfigError if a value of a cell, from the index `first` on, would never be used."""
     for number, cell in enumerate(experiment.cells[first:], first):
         if overridden := _find_overridden(experiment, cell):
@@ -538,7 +523,7 @@ def check_experiment_name(experiment: Experiment) -> None:
 
 
 def is_valid_name(name: str) -> bool:
-    return bool(_NAME.fullmatch(name)) and not is_file_name(name)
+    return bool(NAME_PATTERN.fullmatch(name)) and not is_file_name(name)
 
 
 def is_reserved_name(name: str) -> bool:
@@ -567,88 +552,18 @@ def find_recipe(method: str, like: str) -> str:
     return USUAL_RECIPES[method]
 
 
-def describe_scope(experiments: Iterable[Experiment]) -> Scope:
-    """Return the recipes, methods and evaluations against which setting names are resolved."""
-    recipes = {}
-    evaluations: dict[str, str] = {}
-    overrides: list[tuple[str, Any]] = []
-    for one in experiments:
-        entries = [*one.cells, *(CellEntry(id="", method=method) for method in one.trained_methods)]
-        for entry in entries:
-            recipe = entry.recipe or one.recipe or DEFAULT_RECIPE
-            recipes[find_recipe(entry.method or recipe, recipe)] = one.where("recipe" if one.recipe else "methods")
-            overrides += [*entry.set.items(), *entry.grid.items()]
-        named = [*one.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
-        if (one.data or one.evaluate_on or one.only_evaluates) and "evaluate" not in one.origin.places:
-            named.append(CUSTOM_DATA_EVALUATION)
-        evaluations |= {name: one.where("evaluate") for name in named if name != NO_EVALUATION}
-        overrides += [*one.set.items(), *one.grid.items(), *one.paired.items()]
-    return Scope(recipes, evaluations, overrides)
-
-
-def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
-    """Read the file of an experiment. `extending` is the chain of files that extend it, used to detect cycles."""
-    document = read_experiment_file("tables", str(path))
-    data = dict(document.data)
-    parent = data.pop("extends", None)
-    overrides_cells = data.pop(OVERRIDES_CELLS, False)
-    if parent is None:
-        base = Experiment()
-    elif not is_file_name(parent):
-        base = read_table(str(parent).removeprefix("table"), document.where("extends"))
-    elif Path(parent) in extending:
-        raise document.error("extends", "the experiment would extend itself")
-    else:
-        base = read_experiment(Path(parent), [*extending, document.path])
-
-    data = resolve_short_names(data)
-    origins = _list_origins(document)
-    resolver = NameResolver(describe_scope([base.extend(data, origins)]), origins)
-    data = resolver.resolve_experiment(data, base.varied)
-
-    is_saved = path.parent.parent == experiments_folder()
-    if not is_saved:  # a saved experiment already refers to encoders and datasets by name
-        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
-    stem = short_name(path)
-    default_name = f"my-{stem}" if is_reserved_name(stem) else stem
-    experiment = base.extend({"name": default_name, **data}, resolver.origins)
-    experiment = experiment.with_origin(words=base.origin.words | resolver.words)
-    check_experiment(experiment)
-    check_experiment_name(experiment)
-    if overrides_cells is not True:
-        _refuse_overridden_cells(experiment, len(base.cells))
-    if is_saved:
-        return experiment
-    return experiment.with_origin(files=(*base.origin.files, str(document.path)))
-
-
-def locate_input(document: YamlDocument, key: str, word: str) -> str:
-    """Return an unambiguous path if `word` is a file or folder next to the YAML file, and otherwise `word`."""
-    file = document.path.parent / word
-    if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
-        return word
-    full_keys = [name for name in document.lines if name.endswith(key)]
-    where = document.where(full_keys[0] if full_keys else "")
-    if key in ("data", "evaluate_on"):
-        check_images_word(word, document.path.parent, where)
-    else:
-        check_encoder_word(word, document.path.parent, where)
-    spelled = display_path(file)
-    is_clear = "/" in spelled or ("." in spelled and file.is_file())
-    return spelled if is_clear else f"./{spelled}"
-
-
 def read_table(table: str, where: str | None = None) -> Experiment:
     """Read a built-in table from experiments/tables. `where` is the origin of the name, for error messages."""
     document = read_experiment_file("tables", f"table{table}", where)
-    experiment = Experiment(name=f"table{table}").extend(document.data, _list_origins(document))
+    experiment = Experiment(name=f"table{table}").extend(document.data, list_origins(document))
     check_experiment(experiment)
     if experiment.table != table:
         raise document.error("table", f"must be {table} in this file, not '{experiment.table}'")
     return experiment
 
 
-def _list_origins(document: YamlDocument) -> dict[str, str]:
+def list_origins(document: YamlDocument) -> dict[str, str]:
+    """Return the file and line of each dotted key."""
     file = display_path(document.path)
     return {key: f"{file}:{line}" for key, line in document.lines.items()}
 
@@ -664,55 +579,6 @@ def find_base(experiment: Experiment) -> Experiment | None:
     if has_its_cells and experiment.recipe == base.recipe and experiment.evaluations == base.evaluations:
         return base
     return None
-
-
-def find_experiment(name: str) -> Experiment:
-    """Return a saved experiment or a built-in table, by name or id."""
-    return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
-
-
-def find_saved_file(name: str) -> Path | None:
-    """Return the file that defines a saved experiment; None if there is no such experiment."""
-    file = experiments_folder() / name / EXPERIMENT_FILE
-    return file if shared_path_exists(file.parent) and shared_path_exists(file) else None
-
-
-def read_saved(name: str) -> Experiment | None:
-    """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
-    if not (_NAME.fullmatch(name) and (file := find_saved_file(name))):
-        return None
-    remember_datasets(read_saved_datasets(name))
-    try:
-        experiment = replace(read_experiment(file), name=name)
-    except ConfigError as error:
-        raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
-    state = read_state(name)
-    recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
-    is_edited = state.settings != hash_settings(read_user_file(str(file)).data)
-    if state.setups and (is_edited or experiment.display.caption):  # only the user writes a caption into this file
-        return recalled.replace_captions(experiment.display.caption)
-    return recalled
-
-
-def recall_command(experiment: Experiment) -> Experiment:
-    """Return a saved experiment with the hash of the command that created it, and with that command's words."""
-    state = read_state(experiment.name)
-    return experiment.with_origin(command=state.command, words=experiment.origin.words | state.words)
-
-
-def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
-    """Return the properties of the custom datasets with which an experiment was saved."""
-    file = experiments_folder() / name / DATASETS_FILE
-    if not shared_path_exists(file):
-        return {}
-    try:
-        return from_dict(dict[str, DatasetFacts], json.loads(read_file(file)))
-    except ValueError as error:
-        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it; the next run writes it") from None
-
-
-def saved_names() -> list[str]:
-    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
 
 
 def name_owner(table: str) -> str:

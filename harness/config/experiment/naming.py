@@ -15,9 +15,9 @@ from harness.config.experiment.definition import (
     is_reserved_name,
     is_valid_name,
     name_owner,
-    saved_names,
 )
 from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.config.experiment.reading import saved_names
 from harness.config.experiment.saved_state import hash_data, read_state
 from harness.config.find_files import map_files, map_values, short_name
 from harness.config.find_methods import list_methods

@@ -15,11 +15,11 @@ from harness.config.experiment.definition import (
     Experiment,
     check_experiment,
     check_experiment_name,
-    describe_scope,
     find_recipe,
 )
 from harness.config.experiment.encoders import count_finished_seeds
 from harness.config.experiment.naming import INCIDENTAL_KEYS, is_default_name, sign_command
+from harness.config.experiment.reading import describe_scope
 from harness.config.find_files import (
     experiment_file_names,
     is_file_name,

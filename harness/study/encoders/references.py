@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, is_before_training
-from harness.config.experiment.definition import saved_names, table_ids
+from harness.config.experiment.definition import table_ids
 from harness.config.experiment.encoders import find_image_size, read_description
 from harness.config.experiment.naming import complete_name
+from harness.config.experiment.reading import saved_names
 from harness.config.find_files import (
     IMPORT_PREFIX,
     check_encoder_word,

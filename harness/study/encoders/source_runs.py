@@ -13,9 +13,10 @@ from dataclasses import replace
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.stack import StackReader
 from harness.config.expansion.table_spec import CellSeed, TableSpec
-from harness.config.experiment.definition import Experiment, read_saved
+from harness.config.experiment.definition import Experiment
 from harness.config.experiment.encoders import EncoderDescription, read_description, write_description
 from harness.config.experiment.options import choose_probe
+from harness.config.experiment.reading import read_saved
 from harness.config.find_files import experiment_file_names, short_name
 from harness.config.settings.layers import DATASET
 from harness.config.settings.names import EVALUATION_PREFIX

@@ -15,8 +15,9 @@ from hypothesis import strategies as st
 
 from harness.config.expansion.expand import declared_cell_ids, expand_table
 from harness.config.experiment.cells import UNTRAINED_CELL, DeclaredCell, list_rows, vary_rows
-from harness.config.experiment.definition import Experiment, format_yaml, read_experiment, table_ids
+from harness.config.experiment.definition import Experiment, format_yaml, table_ids
 from harness.config.experiment.options import modify_experiment, parse_options
+from harness.config.experiment.reading import read_experiment
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic.spec import LogisticSpec

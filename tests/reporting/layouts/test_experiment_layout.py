@@ -12,8 +12,8 @@ from matplotlib.figure import Figure
 
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
-from harness.config.experiment.definition import find_experiment, saved_names
 from harness.config.experiment.labels import UNTRAINED_TITLE, title_settings
+from harness.config.experiment.reading import find_experiment, saved_names
 from harness.planning.plan import run_title
 from harness.reporting.formats.markdown import escape_markdown
 from harness.reporting.formats.text_table import MISSING_TEXT, legend_lines

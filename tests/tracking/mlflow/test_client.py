@@ -21,7 +21,7 @@ from mlflow.entities import Run
 import harness
 from harness.cli import main
 from harness.config.expansion.expand import expand_experiment
-from harness.config.experiment.definition import find_experiment
+from harness.config.experiment.reading import find_experiment
 from harness.config.saving import save_experiment
 from harness.planning.site import Site, read_site
 from harness.specs.kinds import parse_spec

@@ -1,0 +1,175 @@
+"""Read an experiment from a user's file, or from the saved experiments by its name."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Iterable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from harness.config.experiment.definition import (
+    CUSTOM_DATA_EVALUATION,
+    DEFAULT_RECIPE,
+    ENCODER_KEYS,
+    NAME_PATTERN,
+    NO_EVALUATION,
+    OVERRIDES_CELLS,
+    CellEntry,
+    Experiment,
+    check_experiment,
+    check_experiment_name,
+    find_recipe,
+    is_reserved_name,
+    list_origins,
+    read_table,
+    refuse_overridden_cells,
+)
+from harness.config.experiment.saved_state import hash_settings, read_state
+from harness.config.find_files import (
+    EXPERIMENT_FILE,
+    check_encoder_word,
+    check_images_word,
+    is_file_name,
+    map_values,
+    read_experiment_file,
+    read_user_file,
+    short_name,
+)
+from harness.config.find_methods import resolve_short_names
+from harness.config.settings.names import NameResolver, Scope
+from harness.config.site_settings import experiments_folder
+from harness.config.yaml_document import YamlDocument
+from harness.core.errors import ConfigError
+from harness.core.files import (
+    read_file,
+    shared_path_exists,
+)
+from harness.core.from_dict import from_dict
+from harness.core.paths import display_path
+from harness.specs.datasets import DatasetFacts, remember_datasets
+from harness.specs.pretraining_checks import ENCODER_NAMES
+
+DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
+
+
+def describe_scope(experiments: Iterable[Experiment]) -> Scope:
+    """Return the recipes, methods and evaluations against which setting names are resolved."""
+    recipes = {}
+    evaluations: dict[str, str] = {}
+    overrides: list[tuple[str, Any]] = []
+    for one in experiments:
+        entries = [*one.cells, *(CellEntry(id="", method=method) for method in one.trained_methods)]
+        for entry in entries:
+            recipe = entry.recipe or one.recipe or DEFAULT_RECIPE
+            recipes[find_recipe(entry.method or recipe, recipe)] = one.where("recipe" if one.recipe else "methods")
+            overrides += [*entry.set.items(), *entry.grid.items()]
+        named = [*one.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
+        if (one.data or one.evaluate_on or one.only_evaluates) and "evaluate" not in one.origin.places:
+            named.append(CUSTOM_DATA_EVALUATION)
+        evaluations |= {name: one.where("evaluate") for name in named if name != NO_EVALUATION}
+        overrides += [*one.set.items(), *one.grid.items(), *one.paired.items()]
+    return Scope(recipes, evaluations, overrides)
+
+
+def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
+    """Read the file of an experiment. `extending` is the chain of files that extend it, used to detect cycles."""
+    document = read_experiment_file("tables", str(path))
+    data = dict(document.data)
+    parent = data.pop("extends", None)
+    overrides_cells = data.pop(OVERRIDES_CELLS, False)
+    if parent is None:
+        base = Experiment()
+    elif not is_file_name(parent):
+        base = read_table(str(parent).removeprefix("table"), document.where("extends"))
+    elif Path(parent) in extending:
+        raise document.error("extends", "the experiment would extend itself")
+    else:
+        base = read_experiment(Path(parent), [*extending, document.path])
+
+    data = resolve_short_names(data)
+    origins = list_origins(document)
+    resolver = NameResolver(describe_scope([base.extend(data, origins)]), origins)
+    data = resolver.resolve_experiment(data, base.varied)
+
+    is_saved = path.parent.parent == experiments_folder()
+    if not is_saved:  # a saved experiment already refers to encoders and datasets by name
+        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
+    stem = short_name(path)
+    default_name = f"my-{stem}" if is_reserved_name(stem) else stem
+    experiment = base.extend({"name": default_name, **data}, resolver.origins)
+    experiment = experiment.with_origin(words=base.origin.words | resolver.words)
+    check_experiment(experiment)
+    check_experiment_name(experiment)
+    if overrides_cells is not True:
+        refuse_overridden_cells(experiment, len(base.cells))
+    if is_saved:
+        return experiment
+    return experiment.with_origin(files=(*base.origin.files, str(document.path)))
+
+
+def locate_input(document: YamlDocument, key: str, word: str) -> str:
+    """Return an unambiguous path if `word` is a file or folder next to the YAML file, and otherwise `word`."""
+    file = document.path.parent / word
+    if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
+        return word
+    full_keys = [name for name in document.lines if name.endswith(key)]
+    where = document.where(full_keys[0] if full_keys else "")
+    if key in ("data", "evaluate_on"):
+        check_images_word(word, document.path.parent, where)
+    else:
+        check_encoder_word(word, document.path.parent, where)
+    spelled = display_path(file)
+    is_clear = "/" in spelled or ("." in spelled and file.is_file())
+    return spelled if is_clear else f"./{spelled}"
+
+
+def find_experiment(name: str) -> Experiment:
+    """Return a saved experiment or a built-in table, by name or id."""
+    return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
+
+
+def find_saved_file(name: str) -> Path | None:
+    """Return the file that defines a saved experiment; None if there is no such experiment."""
+    file = experiments_folder() / name / EXPERIMENT_FILE
+    return file if shared_path_exists(file.parent) and shared_path_exists(file) else None
+
+
+def read_saved(name: str) -> Experiment | None:
+    """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
+    if not (NAME_PATTERN.fullmatch(name) and (file := find_saved_file(name))):
+        return None
+    remember_datasets(read_saved_datasets(name))
+    try:
+        experiment = replace(read_experiment(file), name=name)
+    except ConfigError as error:
+        raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
+    state = read_state(name)
+    recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
+    is_edited = state.settings != hash_settings(read_user_file(str(file)).data)
+    if state.setups and (is_edited or experiment.display.caption):  # only the user writes a caption into this file
+        return recalled.replace_captions(experiment.display.caption)
+    return recalled
+
+
+def recall_command(experiment: Experiment) -> Experiment:
+    """Return a saved experiment with the hash of the command that created it, and with that command's words."""
+    state = read_state(experiment.name)
+    return experiment.with_origin(command=state.command, words=experiment.origin.words | state.words)
+
+
+def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
+    """Return the properties of the custom datasets with which an experiment was saved."""
+    file = experiments_folder() / name / DATASETS_FILE
+    if not shared_path_exists(file):
+        return {}
+    try:
+        return from_dict(dict[str, DatasetFacts], json.loads(read_file(file)))
+    except ValueError as error:
+        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it; the next run writes it") from None
+
+
+def saved_names() -> list[str]:
+    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
