@@ -167,11 +167,12 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
 
 @pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that results directory
 @pytest.mark.parametrize(
-    ("command", "outcome"), [("doctor", "HARNESS_HOME"), ("smoke-test", "table5b:byol"), ("accept", "61.5")]
+    ("command", "variables", "outcome"),
+    [("doctor", "CELL=byol", "HARNESS_HOME"), ("smoke-test", "CELL=byol", "table5b:byol"), ("accept", "", "61.5")],
 )
-def test_the_steps_before_a_table(slurm: RealSlurm, command: str, outcome: str) -> None:
+def test_the_steps_before_a_table(slurm: RealSlurm, command: str, variables: str, outcome: str) -> None:
     """Check that the job completes, which a failed check or a problem would prevent, and has printed its results."""
-    job = slurm.submit(f"{documented(f'make {command}')} HARNESS_HOME=/shared/table CELL=byol")
+    job = slurm.submit(f"{documented(f'make {command}')} HARNESS_HOME=/shared/table {variables}")
     assert outcome in slurm.finish(job)
 
 
