@@ -41,7 +41,7 @@ from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.mlflow.sqlite_file import find_sqlite_file
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
-from tests.support import copy_declarations, python_path
+from tests.support import CHECKOUT, LAPTOP_PROFILE, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.mock_cuda import find_missing_requirement, install_mock_cuda
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
@@ -199,6 +199,12 @@ def own_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     return tmp_path
+
+
+@pytest.fixture
+def real_laptop_profile(own_checkout: Path) -> None:
+    """Let commands use the laptop profile that users get, instead of the frozen copy."""
+    shutil.copyfile(CHECKOUT / LAPTOP_PROFILE, own_checkout / LAPTOP_PROFILE)
 
 
 @pytest.fixture

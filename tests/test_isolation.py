@@ -44,8 +44,13 @@ def test_carelessly(early):
 def test_a_careless_test_cannot_reach_the_users_files(tmp_path: Path) -> None:
     clone = tmp_path / "clone"
     copy_declarations(clone)
-    (clone / "tests" / "support").mkdir(parents=True)
-    for file in ("pyproject.toml", "tests/support/__init__.py", "tests/support/isolation.py"):
+    for file in (
+        "pyproject.toml",
+        "tests/golden/laptop.yaml",
+        "tests/support/__init__.py",
+        "tests/support/isolation.py",
+    ):
+        (clone / file).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(CHECKOUT / file, clone / file)
     (clone / "tests" / "test_careless.py").write_text(CARELESS_TEST)
     for folder in ("clone/.harness", "clone/tables/built", "clone/experiments/imported", "home", "data"):

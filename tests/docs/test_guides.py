@@ -159,6 +159,7 @@ def test_the_plan_of_table_5b_is_the_one_shown(capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("real_laptop_profile")
 def test_the_catalogue_is_up_to_date() -> None:
     assert (DOCS / "catalogue.md").read_text() == compose_catalogue(), "run `make docs`"
 

@@ -18,7 +18,7 @@ from harness.study.targets import resolve_findings
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
-from tests.support.recorded_runs import export_table_5
+from tests.support.recorded_runs import RECORDED, export_table_5
 from tools.site.results import compose_page, draw_figures
 
 RESULTS = CHECKOUT / "docs" / "results"
@@ -30,6 +30,7 @@ def read_rows(page: Path) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("real_laptop_profile")
 def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> None:
     assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
     table = own_checkout / "tables" / "built" / "laptop-from-laptop" / "table5b.md"
@@ -37,7 +38,7 @@ def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.usefixtures("real_laptop_profile")
 def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> None:
     study = harness.Study("all", source=RESULTS / "laptop.json.gz")
     report = study.report()
@@ -59,13 +60,13 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
 @pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given() -> None:
-    tables = harness.Study(["1a", "21"], source=RESULTS / "laptop.json.gz").report().tables
+    tables = harness.Study(["1a", "21"], source=RECORDED).report().tables
     assert {number.seeds for number in tables["1a"].expected_numbers} == {3}
     mixed = tables["21"]
     assert {(number.seeds, number.status) for number in mixed.expected_numbers} == {(1, "complete"), (3, "complete")}
     names = mixed.layout.short_names([number.cell for number in mixed.expected_numbers if number.seeds == 3])
     assert any(mentions(line, 3, *names) for line in mixed.layout.legend)
-    assert set(harness.results("1a", seeds=1, source=RESULTS / "laptop.json.gz")["seed"]) == {0}
+    assert set(harness.results("1a", seeds=1, source=RECORDED)["seed"]) == {0}
 
 
 @pytest.mark.slow

@@ -16,9 +16,9 @@ import harness
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.tracking.records import Record, RunsFolder
-from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.public_commands import read_table, run_here, write_jpeg_digits
+from tests.support.recorded_runs import RECORDED
 from tests.support.sweeps import declare, finish
 from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID
 
@@ -41,7 +41,6 @@ def list_numbers(name: str) -> list[tuple[str, str, float]]:
     return list(zip(table["cell"], table["metric"], table["ours"], strict=True))
 
 
-@pytest.mark.slow
 def test_wrong_test_labels_change_only_the_test_result() -> None:
     write_jpeg_digits(Path("right"), most_per_split=150)
     shutil.copytree("right", "wrong", ignore=shutil.ignore_patterns("test"))
@@ -102,6 +101,7 @@ def test_only_the_best_cell_shows_the_test_score_of_its_pretraining(
     assert list(shown["cell"]) == ["tau_base0.99"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "remedy"),
     [
@@ -163,10 +163,8 @@ def test_each_winner_meets_the_winner_of_the_baseline(write_record: Callable[...
     assert list_pairs(test="all") == {(byol_low, simclr_low, -5), (byol_high, simclr_high, 20)}
 
 
-def test_the_interval_of_the_published_runs_matches_the_paired_t_test() -> None:
-    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz").query(
-        "metric == 'linear.top1'"
-    )
+def test_the_interval_of_recorded_runs_matches_the_paired_t_test() -> None:
+    results = harness.results("table5b", source=RECORDED).query("metric == 'linear.top1'")
     byol, simclr = (results[results["cell"] == cell] for cell in ("byol", "simclr"))
     interval = stats.ttest_rel(byol["value"], simclr["value"]).confidence_interval()
     assert byol["seed_difference"].tolist() == pytest.approx(byol["value"].to_numpy() - simclr["value"].to_numpy())

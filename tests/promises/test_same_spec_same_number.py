@@ -2,7 +2,7 @@
 
 The recorded keys of all tables are held in specs/test_run_key.py, the recorded trajectories in
 training/test_trajectories.py, whole updates in methods/test_released_updates.py, and the results folder of an earlier
-version in end_to_end/test_golden_home.py.
+version in test_golden_home.py.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ import pytest
 
 import harness
 from harness.tracking.results_file import ResultsFile
-from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support import GOLDEN_FOLDER
 from tests.support.public_commands import SHORT, read_plan, read_scores, read_weights, run_here
+from tests.support.recorded_runs import RECORDED
 
 pytestmark = pytest.mark.usefixtures("project")
 
@@ -29,11 +30,11 @@ def test_a_plan_has_the_recorded_keys(profile: str) -> None:
     assert {run["key"] for run in runs if run["kind"] == "linear"} == recorded
 
 
-def test_the_published_runs_are_still_found() -> None:
-    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz")
+def test_recorded_runs_are_still_found() -> None:
+    results = harness.results("table5b", source=RECORDED)
     assert set(results["state"]) == {"done"}
     means = results.query("metric == 'linear.top1'").groupby("cell")["value"].mean()
-    assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/quickstart.md
+    assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]
 
 
 @pytest.mark.slow
@@ -54,14 +55,13 @@ def test_a_laptop_runs_one_seed_unless_more_are_asked_for(words: str, pretrainin
 @pytest.mark.slow
 def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
     """This applies to a results directory. An exported file is final, so it shows every recorded seed."""
-    recorded = CHECKOUT / "docs/results/laptop.json.gz"
     study = harness.Study(["table5b", "table19"], seeds=3)
     keys = [run.key for run in study.plan().plan.runs]
-    for record in ResultsFile(recorded).list_records(keys):
+    for record in ResultsFile(RECORDED).list_records(keys):
         study.site.runs.write(record)
     assert set(harness.results("table5b")["seed"]) == {0, 1, 2}
     assert set(harness.results("table19")["seed"]) == {0}, "it shares only some runs with Table 5b"
-    assert set(harness.results("table19", source=recorded)["seed"]) == {0, 1, 2}
+    assert set(harness.results("table19", source=RECORDED)["seed"]) == {0, 1, 2}
 
 
 @pytest.mark.slow

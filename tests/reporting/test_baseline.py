@@ -24,17 +24,16 @@ from harness.study.report import build_tables
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.reporting.conftest import named_cells
-from tests.support import CHECKOUT
 from tests.support.generated_results import GeneratedResults, StateRule, always_done
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.messages import mentions
+from tests.support.recorded_runs import RECORDED
 from tests.support.sweeps import declare, finish
 from tests.support.verdicts import VERDICTS
 
 TOP1 = "linear_imagenet.top1"
 BYOL = (72.0, 73.1, 71.2, 72.4, 72.2)
 SIMCLR = (69.1, 70.0, 68.0, 69.5, 69.0)
-RECORDED = CHECKOUT / "docs/results/laptop.json.gz"
 
 
 def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> Table:

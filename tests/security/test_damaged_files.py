@@ -47,9 +47,10 @@ from harness.data.storage.splits import read_image_list
 from harness.specs.datasets import SYNTHETIC_SUFFIX, dataset_facts, find_reader
 from harness.study.study import Study
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
-from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
+from tests.support import GOLDEN_FOLDER, copy_declarations
 from tests.support.datasets import READ_FROM_FILES
 from tests.support.imagenet_parquet import write_synthetic_parquet
+from tests.support.recorded_runs import RECORDED
 from tests.support.tiers import soak_except
 
 Write = Read = Callable[[Path], object]
@@ -131,7 +132,7 @@ def imported(file: str, folder: Path) -> None:
 
 def results(file: str, folder: Path) -> None:
     """Write a results file into the folder, and create a checkout that defines the table of these results."""
-    known = ResultsFile(CHECKOUT / "docs" / "results" / "laptop.json.gz")
+    known = ResultsFile(RECORDED)
     write_results_file(folder / file, known, expand_table("5b", "laptop", seeds=1).runs(), "c0ffee")
     os.environ["HARNESS_ROOT"] = str(folder.parent / "checkout")
     if not (folder.parent / "checkout").exists():

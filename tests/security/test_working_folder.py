@@ -23,6 +23,7 @@ from tests.support.checkout import Checkout
 from tests.support.messages import mentions
 from tests.support.processes import Child
 from tests.support.programs.ports import free_port
+from tests.support.recorded_runs import RECORDED
 from tests.support.tiers import soak_except
 
 PLANTED = """
@@ -139,7 +140,7 @@ def test_no_command_imports_from_the_working_folder(
     script.write_text(SCRIPT)
     shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", folder)
     shutil.copy(CHECKOUT / "examples" / "methods" / "barlow_twins.py", folder)
-    shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", folder)
+    shutil.copy(RECORDED, folder)
     for number in range(60):
         write_file(
             folder / "images" / f"class{number % 3}" / f"{number}.jpg",

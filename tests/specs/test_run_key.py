@@ -54,18 +54,25 @@ def _text(keys: dict[str, dict[str, dict[str, dict[str, str]]]]) -> str:
     return "{\n" + ",\n".join(profiles) + "\n}\n"
 
 
-@pytest.mark.parametrize("table", table_ids())
-def test_recorded_keys_never_change(table: str) -> None:
+@pytest.mark.parametrize("profile", profile_names())
+def test_recorded_keys_never_change(profile: str) -> None:
     """Check that run keys equal the recorded keys, since a run with a new key would have to be trained again.
 
+    Here, `laptop` is the frozen copy; experiments/test_laptop_profile.py checks the keys of the real profile.
     After an intended change of a recipe, a profile or a version, write the recorded keys again and review the diff:
     HARNESS_WRITE_GOLDEN=1 python -m pytest tests/specs/test_run_key.py
     """
-    path = GOLDEN / f"table{table}.json"
-    now = {profile: _keys(table, profile) for profile in profile_names()}
-    if os.environ.get("HARNESS_WRITE_GOLDEN"):
-        path.write_text(_text(now), encoding="utf-8")
-    assert now == json.loads(path.read_text(encoding="utf-8")), "keys have changed; see the docstring of this test"
+    changed = []
+    for table in table_ids():
+        path = GOLDEN / f"table{table}.json"
+        recorded = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
+        keys = _keys(table, profile)
+        if os.environ.get("HARNESS_WRITE_GOLDEN"):
+            recorded[profile] = keys
+            path.write_text(_text({name: recorded.get(name, {}) for name in profile_names()}), encoding="utf-8")
+        if keys != recorded.get(profile):
+            changed.append(table)
+    assert not changed, "the keys of these tables have changed; see the docstring of this test"
 
 
 def test_tau_of_1_equals_a_constant_target() -> None:

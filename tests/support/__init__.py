@@ -6,6 +6,7 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
 GOLDEN_FOLDER = CHECKOUT / "tests" / "golden"
+LAPTOP_PROFILE = Path("experiments/profiles/laptop.yaml")
 STARTUP_FOLDER = CHECKOUT / "tests" / "support" / "startup"
 # Prints the commands of a target in the checkout, without those that would install something first.
 MAKE_DRY_RUN = ("make", "--silent", "--dry-run", "--old-file=.venv/ready", "--old-file=.venv/ffcv")
@@ -17,7 +18,11 @@ def python_path(*folders: str | Path) -> dict[str, str]:
 
 
 def copy_declarations(root: Path) -> None:
-    """Copy experiments/ and tables/, without reports and imported encoders, into a temporary checkout."""
+    """Copy experiments/ and tables/, without reports and imported encoders, into a temporary checkout.
+
+    The laptop profile is replaced by a frozen copy, so that tests do not depend on its tuning.
+    """
     outputs = shutil.ignore_patterns("built", "imported")
     for folder in ("experiments", "tables"):
         shutil.copytree(CHECKOUT / folder, root / folder, ignore=outputs, dirs_exist_ok=True)
+    shutil.copyfile(GOLDEN_FOLDER / "laptop.yaml", root / LAPTOP_PROFILE)

@@ -1,4 +1,4 @@
-"""Give tests a results file in which only the first two tables are finished."""
+"""Give tests recorded runs of the frozen laptop profile."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from pathlib import Path
 
 from harness.config.expansion.expand import expand_table
 from harness.tracking.results_file import ResultsFile, write_results_file
-from tests.support import CHECKOUT
+from tests.support import GOLDEN_FOLDER
 
-RECORDED = CHECKOUT / "docs" / "results" / "laptop.json.gz"
+RECORDED = GOLDEN_FOLDER / "laptop.json.gz"  # Tables 1a, 5a, 5b and 21; some cells have three seeds, others one
 
 
 def export_table_5(folder: Path) -> Path:

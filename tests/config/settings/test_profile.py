@@ -21,13 +21,6 @@ Write = Callable[[str], None]
 RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
 
 
-@pytest.mark.parametrize("table", ["2a", "2b", "fractions"])
-def test_fine_tuning_on_few_digits_trains_for_at_least_100_steps(table: str) -> None:
-    """Shorter runs compare how fast the encoders adapt, not how well (docs/results/README.md)."""
-    cell_seeds = expand_table(table, "laptop").cell_seeds
-    assert min(candidate.updates for one in cell_seeds for candidate in one.candidates) >= 100
-
-
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
 def test_single_gpu_profiles_adapt_the_probe_except_in_raft_tables(profile: str) -> None:
     probe, raft = (expand_table(table, profile, 1, "byol").cell_seeds[0].evaluation for table in ("5b", "raft1"))
@@ -198,6 +191,7 @@ def test_the_general_rule_is_the_fallback_for_a_recipe_specific_rule(tuned_profi
     assert {cells[name].objective.tau_base for name in ("byol", "raft", "byol_lp")} == {0.98}
 
 
+@pytest.mark.usefixtures("real_laptop_profile")
 @pytest.mark.parametrize("profile", profile_names())
 def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
     """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared.
@@ -212,14 +206,6 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
             assert conditions <= {"data.train"}
         elif section.startswith(("pretrain", "own.")):
             assert conditions <= {"data.is_toy", "objective.predictor_fit"}
-
-
-@pytest.mark.parametrize("table", ["2a", "fractions"])
-def test_all_methods_get_the_same_length_and_learning_rates_for_the_same_labels(table: str) -> None:
-    grids: dict[str, set[tuple[float, int]]] = {}
-    for cell_seed in expand_table(table, "laptop").cell_seeds:
-        grid = {(candidate.learning_rate, candidate.epochs) for candidate in cell_seed.candidates}
-        assert grid == grids.setdefault(cell_seed.evaluation.data.train, grid), cell_seed.cell
 
 
 @pytest.mark.slow
