@@ -62,7 +62,6 @@ help: ## list these commands
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
-	@.venv/bin/python -m tools.warm_up >.venv/warm_up.log 2>&1 &
 
 .venv/ffcv: .venv/ready tools/ffcv.sh
 	@bash tools/ffcv.sh

@@ -126,7 +126,7 @@ python=$(find_python) ||
   fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); select one with HARNESS_PYTHON=/path/to/python3.12"
 if [ ! -x .venv/bin/python ]; then
   say "creating .venv with $("$python" --version)"
-  "$python" -m venv .venv
+  "$python" -m venv --without-pip .venv # ensurepip runs below
 fi
 if [ ! -x .venv/bin/uv ]; then
   # `uv sync` may have made or changed this environment. It installs no pip, and chooses its own torch.
@@ -144,6 +144,7 @@ say "installing the locked Python packages with $(describe_torch)"
 # These come first, because torch cannot be imported without them.
 lock_without "$torch_packages|ffcv" |
   .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --require-hashes -r -
+.venv/bin/python -m tools.warm_up $$ >.venv/warm_up.log 2>&1 & # compiles while torch downloads
 if $has_fallback && try_cpu_torch >.venv/torch.log 2>&1; then
   installed_torch=cpu
 elif $has_fallback; then
