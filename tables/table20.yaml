@@ -15,5 +15,4 @@ paper:
   batch: {linear_imagenet.top1: {mean: 65.3}, linear_imagenet.top5: {mean: 85.3}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.6, Table 20; means of three seeds
 notes:
-  - Without normalization, the loss is a sum over the dimensions, as in the paper. With a small network and the paper's
-    learning rate, training diverged with both the sum and the mean.
+  - Without normalization, the loss is a sum over the dimensions, as in the paper.

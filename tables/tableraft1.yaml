@@ -81,11 +81,10 @@ notes:
   - Lower is better for the align and uniform losses, which are means over the last 10 epochs. Alignment is measured on
     the predictions, and uniformity on the encoder's output.
   - Other recipes for BYOL on CIFAR-10 with a ResNet-18 at 32 px score far above this paper's 64 to 71 (86.9 with
-    kNN in lightly, 92.58 with a linear classifier in solo-learn). Our results may therefore exceed the
-    paper's.
+    kNN in lightly, 92.58 with a linear classifier in solo-learn).
   - The paper's row Rand-Baseline is two rows here. The first is the untrained encoder alone. The second adds an
     untrained projector and linear predictor, and passes the training batches through them with a learning rate of 0, to
-    measure the two losses. Its accuracy differs from the first row's only because batch norm has then seen the images.
+    measure the two losses. Its encoder differs from the first row's only in that batch norm has seen the images.
   - "Six of the paper's numbers are uncertain transcriptions: the uniform losses of BYOL, BYOL-LP, TanBYOL-LP, BYOL-NP
     and BYOL'-NP, and the align loss of Rand-Baseline."
   - The paper gives the uniform loss of RAFT-NP as -0.006; we round it to -0.01, as the paper's Table 3 does.

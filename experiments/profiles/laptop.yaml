@@ -10,8 +10,8 @@ datasets: {imagenet: digits}
 synthetic_datasets: true   # for all other datasets
 image_size: 64   # for transfer: synthetic images are about 72 px wide, and their class-specific stripes would vanish at 16 px
 precision: float32   # CPUs only emulate bfloat16
-notes:   # why rows are equal, trivial or collapsed; docs/results has the experiments
-  1b: &networks All depths use the same tiny ResNet, and widths above 2 are reduced to 2, so some rows are identical.
+notes:   # only the setup, because they are printed with any results; docs/results/README.md describes our outcomes
+  1b: &networks All depths use the same tiny ResNet, and widths above 2 are reduced to 2, so some rows share one run.
   2a: &labels >-
     On the digits, 1 % of the labels is about one image per class. With less than 10 %, all rows train for 300 epochs instead of 30, which
     gives every run at least 100 steps.
@@ -19,35 +19,18 @@ notes:   # why rows are equal, trivial or collapsed; docs/results has the experi
   "3": >-
     The synthetic datasets show stripes or shapes, with 5 classes and 50 test images, and the encoders were pretrained only on
     digits. Chance level on VOC2007 is 49.5.
-  4a: &dense The images are synthetic shapes and the encoders were pretrained only on digits, so differences are not meaningful.
-  4b: &depth The synthetic depths vary so little that even predicting the mean depth passes the two wider thresholds.
-  5a: &stop_gradient On the digits, a predictor and a stop-gradient suffice to prevent collapse, and even a random target works well.
+  4a: &dense The images are synthetic shapes, and the encoders were pretrained only on digits.
+  4b: &depth The synthetic depths vary so little that the mean depth is within the two wider thresholds.
   "7": *networks
   "9": *networks
   "11": *dense
   "12": *depth
-  "13": >-
-    The synthetic version of Places365 has 150 images. SimCLR, with its 12-dimensional projections, can fail to learn on them: in
-    our runs, its loss stayed near chance with seed 0, but decreased with seeds 100 and 101.
-  14a: With one layer in both heads, the projections collapse early and only partly recover. An untrained encoder scores about 80.
-  15a: With the lowest learning rate, the encoder is no better than an untrained encoder, which scores about 80.
-  15b: In 405 steps, the three smallest weight decays have almost no effect on the weights.
+  "13": The synthetic version of Places365 has 150 images.
   "16": The minimum batch size is 4, so the last two rows share one run.
-  "17": >-
-    Digits are never flipped, are too small to blur, and have no colour for grayscale, hue and saturation to change. Rows that differ
-    only in these augmentations are identical, or differ only because of rounding errors.
-  "19": *stop_gradient
-  "21": >-
-    On the digits, a predictor and a stop-gradient suffice to prevent collapse. With λ = 0, the encoder fails as in the paper, but
-    its output standard deviation stays too high for the run to be marked as collapsed.
-  "22": The highest projector learning rates fail, as in the paper, but less clearly. An untrained encoder scores about 80.
-  extras: >-
-    Group norm collapses immediately, and recovers only with a slower target network or longer training. The optimal predictor
-    collapses with the paper's formula, but learns when fitted to unit vectors.
+  "17": Digits are never flipped, are too small to blur, and have no colour for grayscale, hue and saturation to change.
   fractions: *labels
   fractions_encoders: *networks
-  raft1: RAFT's linear probe uses a single learning rate. An untrained encoder scores about 20 points lower than with BYOL's probe.
-  raft3: With a cross-model weight of -0.1, RAFT stays collapsed in this short training run, unlike in the RAFT paper.
+  raft1: RAFT's linear probe uses a single learning rate.
 pretrain:   # crops, flips, head sizes and weight decay were tuned for the digits, so real images keep the paper's values
   data.image_size: {value: 16}
   data.views.first.crop_scale: {value: [0.4, 1.0], when: &toy {data.is_toy: true}}

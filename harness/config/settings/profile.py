@@ -100,7 +100,8 @@ class ProfileFile:
         seeds: the default number of seeds for built-in tables; None for as many as in the paper.
         tuned_on: the tables on whose results the hyperparameters were tuned. Empty if they are untuned; None if they
             come from the paper or were tuned on validation images.
-        notes: a note to print below each of these tables, unless the user has modified the table.
+        notes: a note to print below each of these tables, unless the user has modified the table. It is printed with
+            any results, so it may describe the setup or quote a publication, but no outcome of a run.
 
     """
 
