@@ -50,7 +50,7 @@ pretrain:   # crops, flips, head sizes and weight decay were tuned for the digit
   optimizer.trust_coefficient: {travel: 0.15}
   optimizer.base_lr: {relative: 1.0}
   optimizer.weight_decay: {relative: 1.0e-4, when: *toy}
-  schedule.epochs: {table: {300: 40, 1000: 80, 10: 10}}
+  schedule.epochs: {table: {300: 35, 1000: 80, 10: 10}}
   schedule.warmup_epochs: {table: {10: 2, 0: 0}}
   schedule.batch_size: {factor: 0.03125, floor: 16}
   schedule.bn_batch_size: {factor: 0.03125, floor: 4}   # 128 and 64 both become 4, so they are one run in Table 16
@@ -101,14 +101,17 @@ own:
     model.predictor: {factor: 0.25, floor: 1, when: *toy}
     objective.tau_base: {complement: 5.0}   # trains with Adam, for which no horizon was measured
     optimizer.base_lr: {relative: 1.0e-2}   # at 1e-3, linear predictors need five times as many steps
+    schedule.epochs: {table: {300: 40, 10: 10}}   # the length at which that learning rate was chosen
     schedule.batch_size: {value: 64}
     schedule.bn_batch_size: {value: 64}
-  byol_r50_300ep: &optimal_predictor   # least squares needs fewer dimensions than the batch size
-    model.projector:
+  byol_r50_300ep: &ablations
+    objective.tau_base: {horizon: 0.5}   # with a slower EMA, an encoder without a predictor has too little time to collapse
+    model.projector: &optimal_predictor   # least squares needs fewer dimensions than the batch size
       table: {4096: 4096, 2048: 2048, 512: 32, 256: 32, 128: 32, 64: 32, 32: 32, 16: 16}
       when: {data.is_toy: false, objective.predictor_fit: [least_squares, unit_least_squares]}
-  byol_r50_300ep_optimal_predictor: *optimal_predictor
-  byol_r50_1000ep: *optimal_predictor
+  byol_r50_300ep_optimal_predictor: *ablations
+  byol_r50_1000ep:
+    model.projector: *optimal_predictor
   supervised_r50:
     optimizer.base_lr: {factor: 1.0}
     optimizer.weight_decay: {factor: 1.0}
@@ -149,4 +152,4 @@ methods:   # with their original heads and the narrow outputs above, these two e
   DINO:
     objective.settings.head_norm: {value: true}
     model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}, when: *toy}
-    objective.tau_base: {horizon: 0.4}   # gives BYOL's τ of 0.95
+    objective.tau_base: {horizon: 0.4}   # gives τ = 0.95
