@@ -48,7 +48,7 @@ $(call only_for,FRESH,try-fresh)
 $(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures all plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
+.PHONY: help setup tables figures all plan report status doctor ui sync test test-rest test-all test-cluster soak calibrate check bench-loader
 .PHONY: bench-step bench-frozen accept accept-cifar10 findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 .SECONDEXPANSION:
@@ -151,12 +151,14 @@ CORES = $$(nproc 2>/dev/null || sysctl -n hw.ncpu)
 BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
 
 ##@ Test the code
-test: .venv/dev .venv/ffcv ## test everything that affects results, and make a short table; takes minutes
+test: .venv/dev .venv/ffcv ## test the code that computes numbers and keys, and make a short table; takes minutes
 	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # There are more workers than cores, because some tests wait for servers and clusters.
-test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also a full-length table, and faults, clusters, servers and browsers
-	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "not (soak or calibrate or cluster)"
+test-rest: .venv/dev .venv/ffcv .venv/test_tools ## run the other tests: commands, a full-length table, faults, clusters, servers and browsers
+	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "(slow or server or browser) and not (soak or calibrate or cluster)" tests
+
+test-all: test test-rest ## run both, as CI does
 
 # pip users and ARM machines get this torch. On PYTHONPATH, the folder hides the torch of .venv.
 .venv/newest/ready: .venv/ready tools/torch/newest.txt
@@ -167,7 +169,7 @@ test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also a full
 	@touch $@
 
 soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaustive and random tests, the mock GPUs with the newest torch, and a sweep under random faults [FAULT_SEEDS="0 1"]
-	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
+	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak tests
 	@PYTHONPATH="$(CURDIR)/.venv/newest" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(FAULT_SEEDS),--seed $(FAULT_SEEDS))
 
@@ -175,7 +177,7 @@ test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM o
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
 calibrate: .venv/dev .venv/ffcv ## recount the FLOPs and memory of networks and training steps, and compare them with the stored costs
-	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
+	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate tests
 
 SCHEMA = .venv/bin/check-jsonschema --force-filetype yaml
 

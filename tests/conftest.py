@@ -66,6 +66,12 @@ settings.load_profile("repeatable")
 providers.is_local_module_file = lambda _: False
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests outside the folders of `make test` as slow, so that `make test-rest` selects them."""
+    if not any(item.path.is_relative_to(CHECKOUT / folder) for folder in item.config.getini("testpaths")):
+        item.add_marker(pytest.mark.slow)
+
+
 @pytest.hookimpl(trylast=True)  # after `-m` has selected the tests
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Skip tests whose requirement (FFCV or a GPU) is missing, and start with the files that take longest.

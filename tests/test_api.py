@@ -63,7 +63,6 @@ print(sorted(sys.modules.keys() & {"torch", "ray", "mlflow"}))
 """
 
 
-@pytest.mark.slow
 def test_imports_are_lazy() -> None:
     """Check that `import harness` loads no library, and that torch is loaded only for encoders."""
     done = subprocess.run([sys.executable, "-c", LAZY], capture_output=True, text=True, check=True, cwd=CHECKOUT)
@@ -104,7 +103,6 @@ def read_examples() -> list[str]:
     return re.findall(r"```python\n(.+?)```", (CHECKOUT / "docs" / "python.md").read_text(), re.DOTALL)
 
 
-@pytest.mark.slow
 def test_the_documented_preprocessing_gives_the_features_of_evaluations(home: Path, tmp_path: Path) -> None:
     prepare_dataset("flowers-synthetic", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-synthetic", tmp_path)
@@ -149,7 +147,6 @@ def test_an_encoder_has_batch_norms_that_torch_can_freeze_and_convert(home: Path
     assert torch.equal(converted(images), expected)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "names"),
     [
@@ -206,7 +203,6 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", finish_runs)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_a_sweep_from_python() -> None:
     """Check that `sweep` accepts NumPy's numbers, runs all combinations, and returns their validation scores."""
@@ -217,7 +213,6 @@ def test_a_sweep_from_python() -> None:
     assert list(trained["value"]) == list(trained["objective.tau_base"])
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 @pytest.mark.parametrize(("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75"})])
 def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
@@ -238,7 +233,6 @@ def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert list(raised.value.report.tables) == ["mine"]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md run as they are written."""
@@ -254,7 +248,6 @@ def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monke
     assert "torch.Size([2, 64])" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("outside_checkout")
 def test_the_documented_lines_load_an_exported_encoder_in_torchvision() -> None:
     (cell_seed,) = expand_table("5b", "imagenet", seeds=1, cell="byol").cell_seeds

@@ -123,7 +123,6 @@ def test_a_mistake_in_a_file_is_located_before_any_run(
     assert re.search(rf"{file}:\d+", fails(command, "table5b"))
 
 
-@pytest.mark.slow
 def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     key = expand_table("5b", "laptop").cell_seeds[0].encoder_key
     path = tmp_path / "home" / "runs" / key / "record.json"
@@ -136,7 +135,6 @@ def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: 
         assert "Table 5b" in told or "unreadable" in told
 
 
-@pytest.mark.slow
 def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
@@ -221,7 +219,6 @@ print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "
 """
 
 
-@pytest.mark.slow
 def test_planning_does_not_import_torch(tmp_path: Path) -> None:
     """Check that planning does not import torch, Ray or MLflow, which would take seconds on a login node."""
     done = _python(PLANS)
@@ -277,7 +274,6 @@ def test_the_help_waits_for_no_library() -> None:
     assert done.stdout.splitlines()[-1] == "imported:", done.stderr
 
 
-@pytest.mark.slow
 def test_letters_that_the_terminal_lacks_become_question_marks() -> None:
     code = "import sys; from harness.cli import main; sys.exit(main(['report', '5b', '--seeds', '1']))"
     told = subprocess.run(
@@ -291,7 +287,6 @@ def test_letters_that_the_terminal_lacks_become_question_marks() -> None:
     assert b" | ? |" in told.stdout
 
 
-@pytest.mark.slow
 def test_a_closed_pipe_is_no_error() -> None:
     script = f"{sys.executable} -m harness prepare | head -1; exit ${{PIPESTATUS[0]}}"
     told = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=False)

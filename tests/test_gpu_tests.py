@@ -15,7 +15,7 @@ import torch
 from tests.support import CHECKOUT
 from tests.support.mock_cuda import describe_gpus
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
+pytestmark = pytest.mark.timeout(3000)
 
 WRONG_USES = """
 import pytest, torch

@@ -21,7 +21,6 @@ from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
-pytestmark = pytest.mark.slow
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
 
 

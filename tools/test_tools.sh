@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the programs that some tests need: a headless Chromium for the HTML page, LaTeX for the tables, PostgreSQL for
-# MLflow, and a C compiler for the mock CUDA runtime. `make test-all` and `make soak` first run this script. Tests are skipped if
+# MLflow, and a C compiler for the mock CUDA runtime. `make test-rest` and `make soak` first run this script. Tests are skipped if
 # their program is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -18,7 +18,6 @@ from tests.support.messages import mentions
 from tests.support.processes import Child
 from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with, write_program
 
-pytestmark = pytest.mark.slow
 JOB = 10 * os.getpid()  # the script derives its port from this number
 RECORD = """
 import json, os, pathlib, signal, socket, sys, time

@@ -28,7 +28,6 @@ def list_values(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str
     return printed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("evaluation", experiment_file_names("evaluations"))
 def test_every_setting_has_a_meaning(evaluation: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "evaluate.data.dataset" in list_values(capsys, RECIPE, "--evaluate", evaluation)

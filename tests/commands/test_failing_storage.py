@@ -28,7 +28,6 @@ def _encoder_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     torch.save(ResNet("resnet_tiny", 1, "batch").state_dict(), "encoder.pt")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["run table5a --seeds 1", "report table5b", "import encoder.pt --as mine"])
 def test_a_full_disk(
     command: str, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -54,7 +54,6 @@ def marked_home(
     return own_checkout
 
 
-@pytest.mark.slow
 def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
     marked_home: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

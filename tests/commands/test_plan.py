@@ -154,7 +154,6 @@ def test_the_printed_command_selects_exactly_the_runs_that_fit(capsys: pytest.Ca
     assert (rest["gpu_hours"], rest["command_for_rest"]) == (data["gpu_hours"], None)
 
 
-@pytest.mark.slow
 def test_a_cell_is_listed_with_the_fewest_gpus_that_it_fits_on(capsys: pytest.CaptureFixture[str]) -> None:
     request = ("9", "--cell", "byol_50x1,byol_50x2,byol_152x3", *IMAGENET, "--gpu", "a100")
     needs = told(capsys, *request, "--gpus", "4")["cluster"]["gpus_of_oversized_cells"]

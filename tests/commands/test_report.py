@@ -53,7 +53,6 @@ def test_report_from_read_only_results_without_an_mlflow_database(
     assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
-@pytest.mark.slow
 def test_a_figure_without_results_is_named_and_not_written(
     own_checkout: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -74,7 +73,6 @@ def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write_record: Call
     assert set(files[-1].parent.rglob("*.*")) == set(files)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 @pytest.mark.parametrize(("profile", "has_results"), [("laptop", True), ("imagenet", False)])
 def test_a_results_file_of_another_profile_is_not_reported_silently(
@@ -127,7 +125,6 @@ def test_the_origin_names_the_commit_of_the_runs_and_only_a_known_version(commit
     assert (VERSION in origin) == is_known
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "profile", "shown"), [("1a", "gpu-day", True), ("1b", "gpu-day", False), ("1a", "cpu-evening", False)]
 )
@@ -148,7 +145,6 @@ def installation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return root
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("installation")
 def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
@@ -199,7 +195,6 @@ def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_colum
     assert compile_latex(moved, passes=3, bibtex=True).overfull == []
 
 
-@pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
 def test_the_pdf_of_a_custom_experiment(write_record: Callable[..., Record]) -> None:
@@ -216,7 +211,6 @@ def test_the_pdf_of_a_custom_experiment(write_record: Callable[..., Record]) -> 
     assert "undefined references" not in log
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("installation", "without_mlflow")
 def test_advice_is_printed_but_never_typeset(
     write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -231,7 +225,6 @@ def test_advice_is_printed_but_never_typeset(
     assert not re.search(rf"{EXTEND_RANGE}|harness (run|report|prepare)| --[a-z]", "".join(texts.values()))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("installation", "without_mlflow")
 def test_the_findings_do_not_repeat_the_warning_of_a_table(write_record: Callable[..., Record]) -> None:
     (cell_seed,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
@@ -250,7 +243,6 @@ def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.Captu
     assert not list(installation.rglob("paper.tex"))
 
 
-@pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.parametrize(
     ("preamble", "names"),
@@ -269,7 +261,6 @@ def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, n
     assert "\n" not in str(raised.value)
 
 
-@pytest.mark.slow
 @needs_pdflatex
 def test_latex_does_not_load_a_class_from_the_output_folder(tmp_path: Path) -> None:
     (tmp_path / "article.cls").write_text("\\mistake\n")

@@ -43,7 +43,6 @@ def sbatch_log(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return slurm.folder / "queued"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "names"),
     [
@@ -104,7 +103,6 @@ def test_a_mistake_is_not_queued(
     assert not sbatch_log.exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "is_queued"),
     [
@@ -136,7 +134,6 @@ def test_a_job_without_cores_is_pointed_out(
     assert (len(capsys.readouterr().err.splitlines()), sbatch_log.exists()) == (warnings, True)
 
 
-@pytest.mark.slow
 def test_an_array_is_submitted_and_status_misses_it(sbatch_log: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "5b", "--cell=byol", "--submit", "--jobs", "8"]) == 0
     assert "--array=1-8" in json.loads(sbatch_log.read_text())[0]
@@ -151,7 +148,6 @@ def test_an_array_is_submitted_and_status_misses_it(sbatch_log: Path, capsys: py
         assert mentions(capsys.readouterr().out, "queued") != needs_submission
 
 
-@pytest.mark.slow
 def test_a_dry_run_needs_neither_slurm_nor_data(
     sbatch_log: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -166,7 +162,6 @@ def test_a_dry_run_needs_neither_slurm_nor_data(
     assert not list(Path("home").glob("jobs/*"))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("sbatch_log")
 def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.CaptureFixture[str]) -> None:
     """A run needs eight GPUs of one job, so a job with twelve GPUs is no faster than a job with eight."""
@@ -178,7 +173,6 @@ def test_the_time_of_an_array_omits_gpus_that_no_run_can_use(capsys: pytest.Capt
     assert hours[0] == hours[1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "site", "is_refused"),
     [
@@ -208,7 +202,6 @@ def test_a_cpu_build_of_torch_is_not_sent_to_gpus(
         assert not list(Path("home").glob("jobs/*"))
 
 
-@pytest.mark.slow
 def test_an_array_is_refused_if_a_run_needs_more_gpus_than_one_job_has(
     sbatch_log: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -242,7 +235,6 @@ def execute(monkeypatch: pytest.MonkeyPatch) -> Mock:
     return mock
 
 
-@pytest.mark.slow
 def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(sbatch_log: Path, execute: Mock) -> None:
     finish_runs("", OTHER_CODE)
     assert main([*REDO, "--yes", "--submit"]) == 0
@@ -256,7 +248,6 @@ def test_a_job_repeats_only_the_runs_that_had_changed_at_submission(sbatch_log: 
     assert read_states() == {"pretrain": "done", "linear": "done"}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("sbatch_log", "execute")
 @pytest.mark.parametrize(("restarts", "state"), [("0", "retired"), ("1", "done")])
 def test_a_custom_job_script_redoes_runs_only_at_its_first_start(
@@ -268,7 +259,6 @@ def test_a_custom_job_script_redoes_runs_only_at_its_first_start(
     assert read_states() == {"pretrain": state, "linear": state}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--yes", "--partition=mian"]], ids=["not confirmed", "refused by sbatch"])
 def test_no_run_stays_retired_if_no_job_is_queued(sbatch_log: Path, options: list[str]) -> None:
     finish_runs(OTHER_CODE, OTHER_CODE)
@@ -276,14 +266,12 @@ def test_no_run_stays_retired_if_no_job_is_queued(sbatch_log: Path, options: lis
     assert read_states() == {"pretrain": "done", "linear": "done"}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("execute")
 def test_redoing_needs_no_job_if_no_code_has_changed(sbatch_log: Path) -> None:
     finish_runs("", "")
     assert (main([*REDO, "--yes", "--submit"]), sbatch_log.exists()) == (0, False)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("sbatch_log")
 @pytest.mark.parametrize("options", [[], ["--submit"]], ids=["local", "job"])
 def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest.CaptureFixture[str]) -> None:
@@ -295,7 +283,6 @@ def test_a_dry_run_shows_what_would_be_redone(options: list[str], capsys: pytest
     assert read_states() == {"pretrain": "done", "linear": "done"}
 
 
-@pytest.mark.slow
 def test_an_incomplete_table_without_runs_is_printed_instead_of_submitted(
     sbatch_log: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -303,7 +290,6 @@ def test_an_incomplete_table_without_runs_is_printed_instead_of_submitted(
     assert mentions(capsys.readouterr().out, "harness prepare")
 
 
-@pytest.mark.slow
 def test_jobs_with_the_same_short_name_keep_their_own_names(sbatch_log: Path) -> None:
     names = []
     for values in ("0.9", "0.5", "0.9", "0.5"):

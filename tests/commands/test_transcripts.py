@@ -112,7 +112,6 @@ def transcribe(command: str, folder: Path) -> str:
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
 def test_what_a_command_prints(name: str, working_folder: Path) -> None:
     path = TRANSCRIPTS / f"{name}.txt"

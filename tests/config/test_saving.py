@@ -17,6 +17,7 @@ from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file, without_hashes
 
+pytestmark = pytest.mark.slow
 SWEEP = ["sweep", "mine.yaml"]
 RELEASED = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
 SEARCH = ["search", "byol_r50_300ep", "--name", "mine", "--over", "optimizer.base_lr=log:0.1:1"]
@@ -46,7 +47,6 @@ def run_keys(sweep: str) -> set[str]:
     return set(expand_table(sweep, "laptop").runs())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("saved", "planned"),
     [
@@ -73,7 +73,6 @@ def test_a_plan_writes_nothing(
     assert " missing " in capsys.readouterr().out
 
 
-@pytest.mark.slow
 def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixture[str]) -> None:
     """Check a sweep whose settings are valid, but whose images are smaller than the encoder's first convolution."""
     file = write_python_encoder(Path("theirs.py"))
@@ -94,7 +93,6 @@ def test_a_definition_is_backed_up_only_if_it_changes() -> None:
     assert set(Study("mine").results()["cell"]) == {"loss", "untrained"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [

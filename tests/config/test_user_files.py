@@ -30,7 +30,7 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.sweeps import declare
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("without_ray", "without_mlflow")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("without_ray", "without_mlflow")]
 Capture = pytest.CaptureFixture[str]
 BYOL = "byol_r50_300ep"
 COMPLETE = (CHECKOUT / "experiments" / "recipes" / f"{BYOL}.yaml").read_text()
@@ -151,7 +151,6 @@ def nest(values: dict[str, Any]) -> dict[str, Any]:
     return nested
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("evaluation", "name"), list(list_all_settings()))
 def test_every_setting_has_the_same_effect_in_a_file_as_with_set(evaluation: str, name: str) -> None:
     def find_spec(cell_seed: CellSeed) -> Any:
@@ -224,7 +223,6 @@ def test_a_cell_can_name_a_batch_size_alone_and_the_encoder_for_cifar() -> None:
     assert (spec.global_batch_size, spec.bn_batch_size, spec.model.encoder) == (128, 128, "resnet18_cifar")
 
 
-@pytest.mark.slow
 def test_a_recipe_can_name_the_file_of_an_encoder(capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that only `run` executes the file, and that the saved experiment and its results file need no original."""
     Path("lab").mkdir()
@@ -316,7 +314,6 @@ def test_the_dataset_of_an_evaluation_can_still_be_chosen() -> None:
         assert first("mine.yaml", **options).evaluation.data.dataset == "cifar100"
 
 
-@pytest.mark.slow
 def test_each_dataset_of_a_grid_is_evaluated_on_itself_also_for_an_imported_encoder() -> None:
     cell_seeds = expand(BYOL, grid={"dataset": ["cifar10", "cifar100"]}, encoder=WEIGHTS["model.weights"])
     assert [one.evaluation.data.dataset for one in cell_seeds.values()] == 2 * ["cifar10"] + 2 * ["cifar100"]
@@ -339,7 +336,6 @@ def test_a_built_in_table_overrides_the_epochs_and_dataset_of_a_recipe(recipe: s
     assert set(layout.notes) & {note.partition(": ")[2] for note in study.plan().notes if "schedule.epochs" in note}
 
 
-@pytest.mark.slow
 def test_a_table_of_the_paper_ablates_a_recipe_like_byol() -> None:
     write("mine.yaml", "batch_size: 100\nhue: 0.3\nflip_prob: 0.4\nwd: 0.5")
     batches = expand("16", method="mine.yaml")

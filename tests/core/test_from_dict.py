@@ -103,7 +103,6 @@ def test_the_suggested_number_is_a_number_in_yaml(number: float) -> None:
     assert yaml.safe_load(format_yaml_number(number)) == number
 
 
-@pytest.mark.slow
 @given(st.text(max_size=12), st.integers(0, 400))
 def test_any_text_in_place_of_a_number_is_refused(text: str, exponent: int) -> None:
     for data in (text, f"1e{exponent}", f"-1.5E-{exponent}"):
@@ -161,7 +160,6 @@ BASES: list[Spec] = [
 ]
 
 
-@pytest.mark.slow
 @given(specs())
 def test_a_spec_survives_json(spec: Spec) -> None:
     arrived = parse_spec(json.loads(json.dumps(to_json_value(spec))))

@@ -38,6 +38,7 @@ from tests.data.test_every_dataset import middle, silent
 from tests.support.datasets import forget_datasets
 from tests.support.messages import mentions, raises_naming
 
+pytestmark = pytest.mark.slow
 CLASSES = ("daisy", "rose", "tulip")
 FILES = {
     f"{name}/{number}.jpg": encode_jpeg(generate_picture(label, number))
@@ -110,7 +111,6 @@ def test_a_folder_has_the_images_and_classes_that_torchvision_finds(folder: Path
     assert ours == {str(Path(path).relative_to(folder)): label for path, label in theirs.samples}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("form", ["struct", "bytes", "text"])
 def test_parquet_files_of_hugging_face_keep_their_splits_and_class_names(form: str, tmp_path: Path) -> None:
     parts: dict[str, list[str]] = {"train": [], "validation": [], "test": []}
@@ -147,7 +147,6 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     assert len({dataset_facts("a").split_id, changed, changed_again}) == 3
 
 
-@pytest.mark.slow
 def test_preparing_again_never_replaces_what_exists(folder: Path, tmp_path: Path) -> None:
     said: list[str] = []
     prepare_custom_dataset("mine", tmp_path, silent, folder)
@@ -162,7 +161,6 @@ def test_preparing_again_never_replaces_what_exists(folder: Path, tmp_path: Path
     assert len(list(folder.glob("*/*.jpg"))) == len(FILES) - 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["food101", "pets-synthetic", "a/b", "..", "", "two words"])
 def test_public_names_and_paths_are_refused_as_names(name: str, folder: Path, tmp_path: Path) -> None:
     with raises_naming(DataError, name or "''"):
@@ -200,7 +198,6 @@ def _few(folder: Path) -> None:
     write_file(folder / "orchid/1.jpg", encode_jpeg(generate_picture(3, 0)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spoil", "names"),
     [
@@ -228,7 +225,6 @@ def test_a_wrong_folder_is_refused_and_nothing_is_written(
     assert not (tmp_path / "mine").exists()
 
 
-@pytest.mark.slow
 def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
     write_file(folder / "rose/3.jpg", b"text")
     prepare_custom_dataset("mine", tmp_path, silent, folder, skip_broken=True)
@@ -266,7 +262,6 @@ def test_a_column_name_that_is_no_utf8_counts_as_damage(column: bytes, tmp_path:
         read_custom_images([str(file)], silent)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("claimed", [6, 8])
 def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_path: Path) -> None:
     """Change each number 7 in a file of 7 rows; check that the file is refused or that all images keep their labels."""
@@ -298,7 +293,6 @@ cells:
 """
 
 
-@pytest.mark.slow
 def test_tables_can_name_custom_datasets(
     own_checkout: Path,
     folder: Path,
@@ -362,7 +356,6 @@ def test_a_pattern_without_a_file_is_refused(folder: Path, typo: str) -> None:
     assert "part-0" not in str(refusal.value)
 
 
-@pytest.mark.slow
 def test_the_name_of_a_file_is_not_a_pattern(folder: Path) -> None:
     first, second = write_shards(folder, CLASSES, CLASSES)
     bracketed = Path(second).rename(folder / "part-[0].parquet")
@@ -450,7 +443,6 @@ def test_an_image_in_two_classes_is_named(folder: Path) -> None:
 RENAMING = ImageChoices(may_rename=True)
 
 
-@pytest.mark.slow
 def test_a_folder_is_described_only_when_it_is_new_or_has_changed(tmp_path: Path) -> None:
     for name, content in FILES.items():
         write_file(tmp_path / "garden" / name, content)
@@ -472,7 +464,6 @@ def write_flat(folder: Path) -> Path:
     return folder
 
 
-@pytest.mark.slow
 def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> None:
     for number, (name, content) in enumerate(FILES.items()):
         subfolder = "test/2020/" if number % 2 else ""
@@ -508,7 +499,6 @@ def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.slow
 def test_changed_images_get_another_name(tmp_path: Path) -> None:
     folder = write_flat(tmp_path / "photos")
     data = tmp_path / "data"

@@ -18,7 +18,6 @@ from tests.support.checkout import Checkout
 NEW_FILE = re.compile(r"^```\w+\n# ((?:harness|experiments)/\S+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_new_files_alone_give_a_table_and_mark_no_result(tmp_path: Path) -> None:
     guide = (CHECKOUT / "CONTRIBUTING.md").read_text()

@@ -20,7 +20,6 @@ from harness.specs.datasets import dataset_facts
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 
-pytestmark = pytest.mark.slow
 DOCUMENT = CHECKOUT / "docs" / "deviations.md"
 
 

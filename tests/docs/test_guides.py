@@ -66,7 +66,6 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))  # not needed in a real clone, from which the code is imported
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("clone", "without_ray")
 @pytest.mark.parametrize("page", ["quickstart.md", "encoders.md"])
@@ -115,7 +114,6 @@ def test_all_commands_have_only_options_that_exist() -> None:
         parse_arguments(split_command(command))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet100", "imagenet"], "laptop"))
 def test_the_sweeps_beside_the_papers_tables_can_be_planned(profile: str) -> None:
@@ -149,7 +147,6 @@ def test_every_page_that_messages_and_comments_name_exists() -> None:
     assert not [page for page in pages if not (CHECKOUT / page).is_file()]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_the_plan_of_table_5b_is_the_one_shown(capsys: pytest.CaptureFixture[str]) -> None:
     shown = (DOCS / "cluster.md").read_text().partition("$ harness ")[2].partition("```")[0]
@@ -158,7 +155,6 @@ def test_the_plan_of_table_5b_is_the_one_shown(capsys: pytest.CaptureFixture[str
     assert capsys.readouterr().out.startswith(output)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("real_laptop_profile")
 def test_the_catalogue_is_up_to_date() -> None:
     assert (DOCS / "catalogue.md").read_text() == compose_catalogue(), "run `make docs`"

@@ -52,7 +52,6 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return variables
 
 
-@pytest.mark.slow
 def test_the_time_on_a_t4_is_predicted_first(
     notebook: dict[str, Any], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

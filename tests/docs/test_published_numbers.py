@@ -29,7 +29,6 @@ def read_rows(page: Path) -> str:
     return "\n".join(line for line in page.read_text().splitlines() if line.startswith("|"))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("real_laptop_profile")
 def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> None:
     assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
@@ -37,7 +36,6 @@ def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> 
     assert read_rows(table) in read_rows(CHECKOUT / "docs" / "quickstart.md")
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("real_laptop_profile")
 def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> None:
     study = harness.Study("all", source=RESULTS / "laptop.json.gz")
@@ -57,7 +55,6 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given() -> None:
     tables = harness.Study(["1a", "21"], source=RECORDED).report().tables
@@ -69,7 +66,6 @@ def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given()
     assert set(harness.results("1a", seeds=1, source=RECORDED)["seed"]) == {0}
 
 
-@pytest.mark.slow
 def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_checkout: Path) -> None:
     """Table 16 shares its BYOL baseline with Table 5b, so only that cell has three seeds in this file."""
     file = export_table_5(own_checkout)
@@ -78,7 +74,6 @@ def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_chec
     assert (seeds["5b"], seeds["16"]) == (3, 1)
 
 
-@pytest.mark.slow
 def test_the_results_on_photographs(own_checkout: Path) -> None:
     """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
     scale = ["--profile", "cpu-evening", "--seeds", "1"]
@@ -90,7 +85,6 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
     assert read_rows(built / "table5b.md") in (RESULTS / "README.md").read_text()
 
 
-@pytest.mark.slow
 def test_the_findings_on_photographs(own_checkout: Path) -> None:
     """Check that the page's findings, lengths and search have the numbers of cpu-evening.json.gz, and of the paper."""
     names = ["5b", "17", "length"]
@@ -145,7 +139,6 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     assert any(mentions(paragraph, byol, simclr) for paragraph in page.split("\n\n"))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_every_seed_on_photographs_is_published() -> None:
     top1: dict[str, dict[int, float]] = {}
@@ -160,7 +153,6 @@ def test_every_seed_on_photographs_is_published() -> None:
         assert "| " + " | ".join(f"{value:.1f}" for _, value in sorted(seeds.items())) + " |\n" in page
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_the_sweep_of_the_projectors_learning_rate() -> None:
     results = harness.results("projector-lr", profile="cpu-evening", source=RESULTS / "projector-lr.json.gz")
@@ -183,7 +175,6 @@ def test_the_probes_of_the_encoders_from_lightlys_parts() -> None:
     assert row in (RESULTS / "README.md").read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -> None:
     results = harness.results("conv4", source=RESULTS / "conv4.json.gz")

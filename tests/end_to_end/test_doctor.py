@@ -22,7 +22,7 @@ from harness.launch.ray_cluster import connect_to_ray
 from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.ray, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,7 @@ from tests.support.processes import Child
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.yaml_files import edit_yaml
 
-pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.ray, pytest.mark.timeout(2400)]
 TABLE = ("table5b", "--seeds", "1")
 
 

@@ -189,7 +189,7 @@ def test_faulty_nodes_are_named_and_avoided(
     assert len(finished_records(RunsFolder(checkout.home / "runs"))) == 2
 
 
-@pytest.mark.parametrize("deaths", [pytest.param(1, marks=pytest.mark.slow), pytest.param(4, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("deaths", [1, pytest.param(4, marks=pytest.mark.soak)])
 def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: str, deaths: int, tmp_path: Path) -> None:
     """Check more deaths than a run has retries; after the last, the run must wait until its lease has expired.
 

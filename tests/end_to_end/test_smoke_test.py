@@ -14,7 +14,7 @@ from tests.support.checkout import Checkout
 from tests.support.messages import mentions
 from tests.support.planted_faults import CELLS, assert_smoke_test_finds, problems_by_row
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 
 
 @pytest.mark.soak

@@ -29,6 +29,7 @@ from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
+pytestmark = pytest.mark.slow
 CPU = torch.device("cpu")
 
 
@@ -128,7 +129,6 @@ def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]
     return results_after_two_updates(begun(spec, digits, Foreign()), Finetuning.results)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
     """Check that torch's batch norms use the statistics of all ranks, in a network with an unused layer."""
@@ -146,7 +146,6 @@ def trained_with_own_layers(_rank: int, spec: FinetuneSpec, digits: Dataset) -> 
     return weights, masks
 
 
-@pytest.mark.slow
 def test_ranks_may_drop_different_layers_and_values(digits: Dataset, spec: FinetuneSpec) -> None:
     (first, masks), (second, other_masks) = run_on_two_ranks(trained_with_own_layers, spec, digits, silent_rank_s=60)
     torch.testing.assert_close(first, second, rtol=0, atol=0)

@@ -121,7 +121,6 @@ def rank_main(_rank: int, digits: Dataset, folder: Path) -> EvaluationResult:
     return scored(digits, folder)
 
 
-@pytest.mark.soak
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
     """Check that two ranks, each of which computes half of the features, find the same scores as one."""
     first, second = run_on_two_ranks(rank_main, digits, tmp_path / "two")

@@ -325,6 +325,7 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
     assert opened == ["train.beton"]
 
 
+@pytest.mark.slow
 def test_a_batch_norm_reveals_features_that_differ_only_slightly(
     spec: LinearSpec, digits: Dataset, tmp_path: Path
 ) -> None:

@@ -172,6 +172,7 @@ def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> Evalu
     return logistic_evaluation(dataset, folder, solver, net=net).score(Seal(folder))
 
 
+@pytest.mark.slow
 def test_constant_features_give_the_accuracy_of_the_most_frequent_class(digits: Dataset, tmp_path: Path) -> None:
     collapsed = untrained_encoder()
     for parameter in collapsed.parameters():

@@ -158,6 +158,7 @@ def test_a_converged_fit_has_a_small_gradient(
         assert float(gradient.abs().max()) <= 1e-5 * len(features) * (1 + fit.strength / len(features)) ** 0.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [False, True])
 def test_a_fit_does_not_depend_on_the_other_strengths(flags: bool) -> None:
     features, labels = drawn(120, 8, 6)
@@ -224,6 +225,7 @@ def test_a_small_gradient_does_not_hide_a_distant_optimum(kind: str, monkeypatch
     assert not fit.converged
 
 
+@pytest.mark.slow
 def test_only_small_models_are_fitted_in_a_few_iterations(method: str) -> None:
     """Cross-validation on a small folder of images makes 225 fits, which take minutes with L-BFGS."""
     features, labels = drawn(200, 12, 4)

@@ -41,6 +41,7 @@ from tests.support.runs.custom_methods import example_spec
 from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, mechanism_spec, pretrain_spec, supervised_spec
 from tests.support.tiers import soak_except
 
+pytestmark = pytest.mark.slow
 Tiny = tuple[PretrainSpec, LinearSpec]
 
 
@@ -70,7 +71,6 @@ def write_evaluation(runs: RunsFolder, table: str, kind: str, **settings: Any) -
     raise AssertionError(f"Table {table} has no {kind}")
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_runs_compile_after_a_check_and_compare_nothing(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
@@ -87,7 +87,6 @@ def test_runs_compile_after_a_check_and_compare_nothing(
         assert (record.state, record.environment["compiled"], record.notes) == ("done", True, ())
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_wrong_numbers_are_reported_by_every_check_and_run(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
@@ -102,7 +101,6 @@ def test_wrong_numbers_are_reported_by_every_check_and_run(
     assert (record.state, record.environment["compiled"], record.notes) == ("done", False, (note,))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "kind"),
     soak_except(
@@ -120,7 +118,6 @@ def test_evaluations_are_checked_before_their_encoder_is_trained(
     assert check(key, run_context) is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pretrain", "linear", "finetune"])
 @pytest.mark.gpu
 def test_the_check_keeps_its_tensors_on_the_device(kind: str, runs: RunsFolder, run_context: RunContext) -> None:
@@ -140,7 +137,6 @@ def test_a_frozen_encoder_that_skips_its_norms_is_found(
     assert check(write_evaluation(runs, "5b", "linear"), run_context) is not None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["bfloat16", "float16"])
 @pytest.mark.parametrize("sign", [1, -1])
 def test_one_wrong_bias_is_found_in_fine_tuning(
@@ -154,7 +150,6 @@ def test_one_wrong_bias_is_found_in_fine_tuning(
     assert (note is None) == (sign == 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(MECHANISMS, "least squares", "raft"))
 def test_no_loss_or_learning_rate_spoils_the_verdict(
     name: str, runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
@@ -166,7 +161,6 @@ def test_no_loss_or_learning_rate_spoils_the_verdict(
     assert check(write_spec(runs, spec), run_context) is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "build",
     [supervised_spec, pytest.param(lambda: example_spec("dino"), marks=pytest.mark.soak)],
@@ -181,7 +175,6 @@ def test_other_pretraining_runs_pass_only_with_a_correct_compiler(
     assert check(key, run_context) is None
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_a_failing_compiler_is_an_error_and_no_verdict(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
@@ -211,7 +204,6 @@ def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
     assert list_verdicts(runs) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "mistake",
     [
@@ -238,7 +230,6 @@ def test_wrongly_compiled_colours_are_found(
     assert [note is None for note in notes] == [mistake is None] * 2
 
 
-@pytest.mark.slow
 def test_the_torchvision_colours_get_their_own_check(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -255,7 +246,6 @@ def test_the_torchvision_colours_get_their_own_check(
     assert check(write_spec(runs, other), run_context) is not None
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("few_images")
 def test_colours_are_not_compiled_without_a_good_verdict(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
@@ -279,7 +269,6 @@ def test_a_verdict_from_before_the_colours_were_checked_is_not_trusted(
     assert not compiles
 
 
-@pytest.mark.slow
 def test_colours_that_cannot_be_compiled_are_an_error(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,7 +278,6 @@ def test_colours_that_cannot_be_compiled_are_an_error(
         execute_run(write_spec(runs, tiny_specs[0]), run_context)
 
 
-@pytest.mark.slow
 def test_a_smoke_test_stores_the_verdict_for_the_real_runs(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
 ) -> None:
@@ -365,7 +353,6 @@ def _decide_without_compiler_on_rank_1(rank: int, run_context: RunContext) -> tu
         return decide_compilation(pretrain_spec(BYOL), run_context)
 
 
-@pytest.mark.slow
 def test_no_rank_compiles_if_one_cannot(run_context: RunContext) -> None:
     assert (
         run_on_two_ranks(_decide_without_compiler_on_rank_1, run_context)

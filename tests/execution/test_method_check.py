@@ -27,6 +27,7 @@ from tests.support.runs.custom_methods import (
     write_module_method,
 )
 
+pytestmark = pytest.mark.slow
 NOT_SAVED = ("Mine", method_check.STATE_REMEDY)
 CHANGED_BY_LOSS = ("Mine", "after_update", "self.collect")
 # for each fault: the lines of `write_module_method`, and the names in the message
@@ -122,7 +123,6 @@ def test_random_numbers_of_python_are_refused(tmp_path: Path) -> None:
     assert refusal.value.remedy != method_check.STATE_REMEDY
 
 
-@pytest.mark.slow
 def test_a_refusal_tells_a_certain_difference_from_a_possible_one(tmp_path: Path) -> None:
     messages = set()
     for limit in (0, 1000):
@@ -141,7 +141,6 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_pass(name: str, tmp_path: Path) -> None:
     check(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
@@ -157,7 +156,6 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
     check(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
 
 
-@pytest.mark.slow
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, run_context: RunContext, tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
@@ -193,7 +191,6 @@ def _refusal_of_a_rank(_rank: int, path: Path) -> str:
     return str(refusal.value)
 
 
-@pytest.mark.slow
 def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
@@ -249,7 +246,6 @@ def test_a_loss_that_gathers_may_share_its_batch(loss: str, runs: RunsFolder, tm
     method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_may_share_their_batch(name: str, runs: RunsFolder) -> None:
     for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):
@@ -271,7 +267,6 @@ def test_a_loss_that_is_no_number_is_not_passed_in_silence(runs: RunsFolder, tmp
     warn.assert_called_once()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "refusal"),
     [
@@ -299,7 +294,6 @@ def _end_of_a_rank(_rank: int, key: str, run_context: RunContext) -> str:
         return "refused"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), pytest.param(128, "done", marks=pytest.mark.soak)])
 def test_local_negatives_are_refused_unless_each_process_has_whole_groups(
     statistics: int, end: str, runs: RunsFolder, run_context: RunContext, tmp_path: Path

@@ -168,6 +168,7 @@ def test_the_numbers_of_the_paper_add_up(table: str) -> None:
     assert sum(number.half_range or 0 for number in numbers) == pytest.approx(spread, abs=1e-9)
 
 
+@pytest.mark.slow
 def test_the_baseline_is_one_run(paper_scale: dict[str, TableSpec]) -> None:
     """Check that thirteen tables share the run of the 300-epoch baseline, and all print the same result, 72.5."""
     keys = {_keys(paper_scale[table])[cell] for table, cell in BASELINES.items()}
@@ -410,6 +411,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
         assert layout.group_metrics(groups[cell]) == (f"transfer.{dataset_facts(dataset).metric}",)
 
 
+@pytest.mark.slow
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
     for cell_seed in expand_table("3", "imagenet").cell_seeds:
@@ -426,6 +428,7 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
         assert subject.data.dataset == "imagenet"
 
 
+@pytest.mark.slow
 def test_the_two_tables_share_runs() -> None:
     """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
     three = {m.cell: m.evaluation_key for m in expand_table("3", "imagenet").cell_seeds}
@@ -446,6 +449,7 @@ def _pretraining(address: str) -> PretrainSpec:
     return spec
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "trained_for", "first_number"),
     [

@@ -84,7 +84,6 @@ def test_runs_train_on_the_gpu_if_there_is_one(
     assert self_test.call_count == len(gpus[:1])
 
 
-@pytest.mark.slow
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, run_context: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
@@ -102,7 +101,6 @@ def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, run_context: 
         assert (record.state, record.output, record.results) == ("done", expected.output, expected.results)
 
 
-@pytest.mark.slow
 def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     plan = plan_cell("print('rows:', len(z)); z @ torch.ones(5)")
     training, probe = plan.runs

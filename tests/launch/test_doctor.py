@@ -63,7 +63,6 @@ def test_storage_that_could_give_a_run_to_two_processes_is_refused(
     assert mentions(raised.value, "not permitted") == isinstance(faulty, Mock)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="macOS lacks posix_fadvise")
 def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -93,7 +92,6 @@ def test_a_slow_loader_is_blamed_on_storage_or_cores(
     assert remedy in result.remedy
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("machine", "state"), [("cpu", "ok"), ("h100", "warn")])
 def test_only_a_profile_for_gpus_is_advised_to_use_more_cores(
     machine: str, state: str, plan_tables: Callable[..., Plan], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -30,7 +30,6 @@ from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 
-pytestmark = pytest.mark.slow
 TOLERANCE = 1e-9  # the largest difference that was measured is 1e-11
 TABLES = ("5a", "5b", "14a", "14b", "15a", "15b", "16", "18", "19", "20", "21", "22")
 # the settings whose values are in the names of a table's cells, in order
@@ -296,6 +295,7 @@ def test_the_readme_counts_the_compared_cells() -> None:
     assert mentions(line, sum(len(read_specs(table)) for table in TABLES))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mistake",
     [{"scales_loss": False}, {"temperature": 0.11}, {"target": "sg"}, {"tau_base": 0.996}, {"weight_decay": 1e-4}],

@@ -34,7 +34,7 @@ from tests.support.solo_learn import (
     summarise_weights,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("outside_checkout", "float64")]
+pytestmark = pytest.mark.usefixtures("outside_checkout", "float64")
 
 SOLO_LEARN_EXAMPLES = CHECKOUT / "examples" / "solo_learn"
 RECORDED = dict(np.load(RECORD_FILE))

@@ -65,10 +65,7 @@ def describe_resnet(name: str) -> UntrainedEncoderSpec:
 
 @pytest.mark.parametrize(
     "name",
-    [
-        pytest.param(name, marks=pytest.mark.slow if name == "resnet18_x1" else pytest.mark.calibrate)
-        for name in LISTED.encoders
-    ],
+    [pytest.param(name, marks=() if name == "resnet18_x1" else pytest.mark.calibrate) for name in LISTED.encoders],
 )
 def test_costs_file_matches_the_models(name: str) -> None:
     figure = LISTED.encoders[name]
@@ -229,7 +226,6 @@ def test_a_pretraining_needs_two_checkpoints_and_keeps_its_encoder_and_last_stat
     assert found.kept_bytes == pytest.approx(4 * (encoder + online + target), rel=0.1)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = pretraining("byol")
@@ -246,7 +242,6 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in LISTED.scenes.items() for name in known])
 def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
     figure = LISTED.scenes[kind][name]
@@ -262,7 +257,6 @@ def test_the_cost_assumes_as_many_regions_as_the_detector_proposes() -> None:
         assert FasterRCNN(ResNet("resnet_tiny"), 20).eval().proposals.post_nms_top_n() == TEST_REGIONS
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
@@ -313,7 +307,6 @@ def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch_size * 2 * maps * area, rel=1e-6)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 @pytest.mark.parametrize(
     ("table", "cell"),
@@ -417,7 +410,6 @@ def test_the_time_of_a_shared_pass_counts_in_full(write_record: Writing, two_cel
     assert device_seconds(write_record(two_cells.cell_seeds[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
 
 
-@pytest.mark.slow
 def test_executed_runs_are_planned_at_the_time_they_took(
     runs: RunsFolder, run_context: RunContext, tiny_specs: tuple[PretrainSpec, LinearSpec]
 ) -> None:

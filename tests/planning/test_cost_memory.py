@@ -72,7 +72,6 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     return float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("encoder", "width", "size", "images", "precision"),
     [
@@ -93,7 +92,6 @@ def test_the_memory_of_a_step_is_what_torch_counts(
     assert peak_gpu_bytes(spec, {}, 1) - CUDA_OVERHEAD_BYTES == pytest.approx(counted(spec), rel=0.1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=LARGE) for one in ("resnet50", "resnet200"))]
 )
@@ -103,7 +101,6 @@ def test_the_memory_with_activation_checkpointing_is_what_torch_counts(encoder: 
     assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
 def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width: int) -> None:
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
@@ -126,7 +123,6 @@ def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width
     assert needed <= found * 2, (found, needed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("dataset", soak_except(["food101", "birdsnap"], "food101"))
 def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the predicted memory of a transfer evaluation against torch's count for smaller logistic regressions.

@@ -121,7 +121,6 @@ def test_a_run_in_two_tables_is_planned_once(plan_tables: Planning, two_cells: T
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
-@pytest.mark.slow
 def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(plan_tables: Planning, write_record: Writing) -> None:
     table = expand_table("3", "laptop", 1)
     cell = next(cell_seed for cell_seed in table.cell_seeds if cell_seed.cell == "linear_byol_dtd")
@@ -249,7 +248,6 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert before == todo
 
 
-@pytest.mark.slow
 def test_a_plan_of_tables_that_share_runs_equals_a_simple_count() -> None:
     names = ["5b", "19", "2a"]
     table_specs = [expand_table(name, "imagenet", seeds=1) for name in names]

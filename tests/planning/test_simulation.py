@@ -160,7 +160,6 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
     return size
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("gpus", soak_except([1, 7, 64], 7))
 def test_the_largest_disk_space(plan_tables: Callable[..., Plan], gpus: int) -> None:
     todo = plan_tables(

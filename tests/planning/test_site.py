@@ -65,7 +65,6 @@ def both(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
     return from_environment, from_file
 
 
-@pytest.mark.slow
 @examples(deadline=None)
 @given(told=st.composite(both)())
 def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(

@@ -30,7 +30,6 @@ def read_values(study: Study) -> dict[str, str]:
     return dict(re.findall(r"([\w.]+)=(\S+)", "\n".join(study.summarize(study.plan()))))
 
 
-@pytest.mark.slow
 def test_the_readmes_dry_runs_have_at_most_12_lines_and_no_keys(capsys: pytest.CaptureFixture[str]) -> None:
     commands = re.findall(r"^harness (sweep .+)", (CHECKOUT / "README.md").read_text(), re.MULTILINE)
     assert commands
@@ -41,7 +40,6 @@ def test_the_readmes_dry_runs_have_at_most_12_lines_and_no_keys(capsys: pytest.C
         assert not re.search(RUN_KEY, printed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["sweep byol simclr --grid tau=0,0.9", "run table5b"])
 def test_a_run_begins_with_the_lines_of_its_dry_run(
     command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

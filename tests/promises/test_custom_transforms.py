@@ -23,7 +23,7 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run_here, watch_updates
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("project")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("project")]
 EXAMPLE = CHECKOUT / "examples" / "my_transform.py"
 FUNCTION = "\ndef build_transform(*sizes): ...\n"
 IMAGENET = f"MEAN = {IMAGENET_MEAN}\nSTD = {IMAGENET_STD}\n"
@@ -174,7 +174,6 @@ def test_only_pretraining_accepts_a_transform() -> None:
         plan_runs("loss.py")
 
 
-@pytest.mark.slow
 def test_a_fixed_size_is_refused_before_any_run(capsys: pytest.CaptureFixture[str]) -> None:
     Path("mine.py").write_text(
         f"from lightly.transforms import BYOLTransform\n{IMAGENET}def build_transform(_): return BYOLTransform()"
@@ -185,7 +184,6 @@ def test_a_fixed_size_is_refused_before_any_run(capsys: pytest.CaptureFixture[st
     harness.Study("byol", set={**MINE, "image_size": 224}).check()
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_run_resumes_from_its_copy_and_shares_its_results_without_code(capsys: pytest.CaptureFixture[str]) -> None:
     def press_ctrl_c(update: int) -> None:
@@ -222,7 +220,6 @@ def test_a_run_resumes_from_its_copy_and_shares_its_results_without_code(capsys:
     torch.testing.assert_close(harness.load_encoder(key).state_dict(), resumed, rtol=0, atol=0)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_the_first_convolution_gets_what_the_transform_returns() -> None:
     def watch(module: torch.nn.Module, inputs: tuple[torch.Tensor], _output: object) -> None:
@@ -237,7 +234,6 @@ def test_the_first_convolution_gets_what_the_transform_returns() -> None:
     assert seen == {1.5}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 @pytest.mark.parametrize(
     ("method", "file"),

@@ -20,6 +20,7 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 
+pytestmark = pytest.mark.slow
 FIRST = "byol --grid tau=0.9,0.99"
 SECOND = "byol --grid tau=0.5,0.9"
 
@@ -71,14 +72,12 @@ def test_a_method_file_may_have_a_name_that_is_reserved_for_tables() -> None:
     assert len(Study("table_loss.py").experiments) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("other", [SECOND, f"{FIRST} --evaluate knn", f"{FIRST} --first-seed 100"])
 def test_a_different_sweep_gets_another_name(other: str) -> None:
     assert len(save(FIRST) | save(other)) == 2
     assert save(FIRST) == save(other) == set()
 
 
-@pytest.mark.slow
 def test_seeds_labels_and_spelling_do_not_change_a_name() -> None:
     for command in (FIRST, SECOND):
         name = save(command)
@@ -87,7 +86,6 @@ def test_seeds_labels_and_spelling_do_not_change_a_name() -> None:
         assert save(command.replace("tau", "objective.tau_base")) == set()
 
 
-@pytest.mark.slow
 def test_an_edited_method_keeps_its_name_and_a_namesake_gets_another() -> None:
     for folder in ("one", "other"):
         Path(folder).mkdir()
@@ -99,7 +97,6 @@ def test_an_edited_method_keeps_its_name_and_a_namesake_gets_another() -> None:
         assert save(f"{folder}/loss.py") == name
 
 
-@pytest.mark.slow
 def test_checkpoints_count_by_their_paths(monkeypatch: pytest.MonkeyPatch) -> None:
     names = []
     for folder in ("one", "other", "one"):
@@ -111,14 +108,12 @@ def test_checkpoints_count_by_their_paths(monkeypatch: pytest.MonkeyPatch) -> No
     assert names[0] == names[2] != names[1]
 
 
-@pytest.mark.slow
 def test_a_name_depends_on_nothing_that_was_run_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first, second = save(FIRST), save(SECOND)
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     assert (save(SECOND), save(FIRST)) == (second, first)
 
 
-@pytest.mark.slow
 def test_a_default_name_never_replaces_the_experiment_of_another_command(capsys: pytest.CaptureFixture[str]) -> None:
     (name,) = save(FIRST)
     assert save(f"simclr --name {name}") == {name}
@@ -128,7 +123,6 @@ def test_a_default_name_never_replaces_the_experiment_of_another_command(capsys:
     assert read_definitions() == named
 
 
-@pytest.mark.slow
 def test_a_name_that_is_taken_during_planning_is_not_overwritten(monkeypatch: pytest.MonkeyPatch) -> None:
     name = name_command("byol", grid={"tau": [0.9, 0.99]})
     waiting = [f"simclr --name {name}"]
@@ -142,7 +136,6 @@ def test_a_name_that_is_taken_during_planning_is_not_overwritten(monkeypatch: py
     assert Study(name).experiments[0].methods == ("simclr",)
 
 
-@pytest.mark.slow
 def test_a_stem_names_one_experiment_but_deletes_none(capsys: pytest.CaptureFixture[str]) -> None:
     (first,) = save(FIRST)
     assert name_command("byol-tau") == first

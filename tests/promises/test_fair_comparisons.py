@@ -41,6 +41,7 @@ def list_numbers(name: str) -> list[tuple[str, str, float]]:
     return list(zip(table["cell"], table["metric"], table["ours"], strict=True))
 
 
+@pytest.mark.slow
 def test_wrong_test_labels_change_only_the_test_result() -> None:
     write_jpeg_digits(Path("right"), most_per_split=150)
     shutil.copytree("right", "wrong", ignore=shutil.ignore_patterns("test"))

@@ -69,7 +69,6 @@ def interrupt_command(number: int, at_update: int) -> int | None:
     return process.exitcode
 
 
-@pytest.mark.slow
 def test_a_preemption_a_kill_and_read_errors_change_no_bit(undisturbed: tuple[bytes, object]) -> None:
     # A run looks for a request to stop after its first step, and then only once a second.
     assert interrupt_command(signal.SIGTERM, at_update=1) == 143

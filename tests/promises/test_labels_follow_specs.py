@@ -136,6 +136,7 @@ def test_a_caption_names_the_weights_of_a_recipe_and_every_evaluation_dataset() 
 # The untrained encoder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rows",
     [

@@ -150,7 +150,6 @@ def test_an_edit_to_our_arithmetic_is_named(tmp_path: Path, monkeypatch: pytest.
     assert "schedules.py" not in reported.stdout + reported.stderr
 
 
-@pytest.mark.slow
 def test_redo_changed_does_not_resume_the_checkpoint_of_old_code(workspace: Workspace, cheap_runs: CheapRuns) -> None:
     cheap_runs.interrupt_at = 1
     workspace.do("run byol --name mine", code=130)
@@ -172,7 +171,6 @@ def test_a_retired_checkpoint_can_be_restored(workspace: Workspace, cheap_runs: 
     assert cheap_runs.work == 2, "each half of the run is trained once"
 
 
-@pytest.mark.slow
 def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixture[str]) -> None:
     run_here("byol_r50_300ep", *SHORT, "--name", "mine")
     assert "optimizer.momentum" not in "".join(capsys.readouterr())

@@ -191,6 +191,7 @@ def test_the_weights_of_a_file_give_the_same_runs_as_with_set(method: list[str])
     assert list_keys(in_file, with_baseline=True) == list_keys(with_set, with_baseline=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "name", "value"),
     [("17", "data.views.first.flip_prob", 0.4), ("1b", "model.width", 2), ("16", "schedule.batch_size", 100)],
@@ -249,6 +250,7 @@ def list_tuned_values(*targets: str, **options: Any) -> tuple[Any, ...]:
     return *of_views, spec.model.projector, spec.model.predictor, spec.optimizer.weight_decay
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dataset", "is_toy"), [("digits", True), ("pets-synthetic", True), ("cifar10", False), ("imagenet", False)]
 )

@@ -163,6 +163,7 @@ def styles(monkeypatch: pytest.MonkeyPatch) -> set[ViewStyle]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("recipe", "score"), [("supervised_r50", "pretrain.top1"), ("byol_r50_300ep", ONLINE_TOP1)])
 def test_the_classifier_of_a_pretraining_run_is_tested_in_its_style(
     recipe: str, score: str, styles: set[ViewStyle], runs: RunsFolder, run_context: RunContext
@@ -239,6 +240,7 @@ def test_a_pth_file_is_imported_with_the_preprocessing_in_the_json_file_beside_i
     assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoder", ["resnet_tiny", "timm/test_resnet"])
 def test_importing_a_run_keeps_its_preprocessing(encoder: str, write_record: Callable[..., Record]) -> None:
     (spec,) = plan_specs(set={"model.encoder": encoder, "data.image_size": 32}, evaluate="none")

@@ -41,6 +41,7 @@ def bench(
     return Bench(tmp_path, data / "digits", cheap_runs, truths)
 
 
+@pytest.mark.slow
 def test_a_few_random_commands_keep_the_rules(bench: Bench) -> None:
     commands = RandomCommands(bench, seed=44)
     commands.begin()

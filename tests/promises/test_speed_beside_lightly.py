@@ -41,7 +41,6 @@ class CallCounter(TorchDispatchMode):
         return operator(*args, **(kwargs or {}))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_a_step_of_a_real_run_computes_no_more_than_lightly() -> None:
     study = harness.Study("byol_r50_300ep", set=SETTINGS, evaluate="none")

@@ -1,4 +1,4 @@
-"""Make Table 5b with the command line, through Ray, FFCV on JPEG files and MLflow.
+"""Make Table 5b with the command line, through Ray Tune, Ray Train, FFCV on JPEG files and MLflow.
 
 The short table checks that the parts work together. The long one trains until the methods can be told apart.
 """
@@ -119,11 +119,12 @@ def read_top1_rows(checkout: Checkout) -> pd.DataFrame:
     return details[details["metric"] == "linear.top1"].set_index("cell")
 
 
-def test_a_short_table_goes_through_ray_ffcv_and_mlflow(short_checkout: Checkout, tmp_path: Path) -> None:
+def test_a_short_table_goes_through_tune_two_ranks_ffcv_and_mlflow(short_checkout: Checkout, tmp_path: Path) -> None:
     checkout = short_checkout
     long_tmpdir = tmp_path / ("x" * 100)  # as on macOS and in many cluster jobs, Ray's sockets do not fit below it
     long_tmpdir.mkdir()
-    assert list_ffcv_readers(checkout, "run", *TABLE, TMPDIR=str(long_tmpdir)) == {"None of None"}
+    readers = list_ffcv_readers(checkout, "run", *TABLE, HARNESS_DEVICES="2", TMPDIR=str(long_tmpdir))
+    assert readers == {"0 of 2", "1 of 2", "None of None"}, "the probe runs in its trial, without Ray Train"
 
     table = read_top1_rows(checkout)
     assert table["status"].to_dict() == {"byol": "complete"}
@@ -133,8 +134,6 @@ def test_a_short_table_goes_through_ray_ffcv_and_mlflow(short_checkout: Checkout
 
     check_mlflow_has_the_runs(checkout, table, steps=2 * (256 + 200) // 128)  # the train and validation images
     check_the_example_for_tune(checkout)
-    check_a_repetition_runs_nothing(checkout)
-    check_a_results_file_gives_the_same_table(checkout, checkout.root / BUILT)
 
 
 def check_the_example_for_tune(checkout: Checkout) -> None:
@@ -149,8 +148,7 @@ def check_the_example_for_tune(checkout: Checkout) -> None:
 @pytest.mark.slow
 def test_byol_and_simclr_learn_and_a_variant_collapses(long_checkout: Checkout) -> None:
     checkout = long_checkout
-    assert list_ffcv_readers(checkout, "run", *TABLE, "--cell", "byol", HARNESS_DEVICES="2") >= {"0 of 2", "1 of 2"}
-    assert list_ffcv_readers(checkout, "run", *TABLE) == {"None of None"}, "the other runs need no second worker"
+    assert list_ffcv_readers(checkout, "run", *TABLE) == {"None of None"}, "these runs need no second worker"
 
     table = read_top1_rows(checkout)
     top1 = table["ours"]
@@ -163,6 +161,9 @@ def test_byol_and_simclr_learn_and_a_variant_collapses(long_checkout: Checkout) 
 
     losses = check_mlflow_has_the_runs(checkout, table, steps=20 * 1297 // 128)
     assert losses[max(losses)] < losses[min(losses)]
+
+    check_a_repetition_runs_nothing(checkout)
+    check_a_results_file_gives_the_same_table(checkout, checkout.root / BUILT)
 
 
 def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame, steps: int) -> dict[int, float]:
@@ -185,7 +186,7 @@ def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame, steps: in
 
 def check_a_repetition_runs_nothing(checkout: Checkout) -> None:
     records = read_files(checkout.home / "runs", "**/record.json")
-    assert len(records) == 2
+    assert len(records) == 9  # four pretraining runs, their probes, and the probe of the untrained encoder
     repeated = checkout.harness("run", *TABLE, PYTHONPROFILEIMPORTTIME="1")
     assert repeated.returncode == 0, repeated.stdout + repeated.stderr[-2000:]
     assert read_files(checkout.home / "runs", "**/record.json") == records

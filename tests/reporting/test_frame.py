@@ -77,6 +77,7 @@ def test_swept_settings_come_first_under_their_short_names() -> None:
     assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outside_checkout")
 @pytest.mark.parametrize(
     ("targets", "options", "methods"),

@@ -30,6 +30,7 @@ from tests.support.messages import mentions
 from tests.support.recorded_runs import export_table_5
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
+pytestmark = pytest.mark.slow
 VOID = ("meta", "input", "img", "br")
 HOSTILE = "</script><script>document.title = 'owned'</script><img src=x onerror=\"document.title = 'owned'\"> & 'b'"
 
@@ -112,7 +113,6 @@ def small() -> Page:
     return sample_report(tables=("5b", "10"))
 
 
-@pytest.mark.slow
 def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
     for table in report.tables:
         places = {
@@ -131,7 +131,6 @@ def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
             assert any(td.all("button")) == bool(row["run_keys"])
 
 
-@pytest.mark.slow
 def test_powers_of_ten_are_typeset(page: Element) -> None:
     cells = [cell.text.strip() for body in page.all("tbody") for tag in ("th", "td") for cell in body.all(tag)]
     assert not [text for text in cells if re.search(r"\de[+-]\d", text)]
@@ -155,7 +154,6 @@ def test_the_loss_of_every_pretraining_run_is_stored(small: Page) -> None:
         assert losses == pytest.approx([2 * epochs[0] / epoch for epoch in epochs], rel=2e-3)
 
 
-@pytest.mark.slow
 def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
     for table in report.tables:
         for row in page.one("article", id=f"table{table.layout.table}").one("tbody").all("tr"):
@@ -170,7 +168,6 @@ def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
                     assert beside.text == typeset_powers(format_paper_number(number))
 
 
-@pytest.mark.slow
 def test_each_table_has_a_caption_scoped_headings_and_rows_of_equal_width(page: Element) -> None:
     tables = list(page.all("table"))
     assert len(tables) > 30
@@ -187,7 +184,6 @@ def test_each_table_has_a_caption_scoped_headings_and_rows_of_equal_width(page: 
             assert tr.children[0].attributes["scope"] == "row"
 
 
-@pytest.mark.slow
 def test_ids_are_unique_and_links_are_valid(page: Element) -> None:
     ids = [
         e.attributes["id"]
@@ -239,7 +235,6 @@ def test_html_in_texts_is_escaped(small: Page) -> None:
     assert "link" not in data["runs"][key]
 
 
-@pytest.mark.slow
 def test_each_number_has_its_seeds_and_keys(report: Page, page: Element) -> None:
     data = json.loads(page.one("script", id="data").text)
     for table in report.tables:
@@ -358,7 +353,6 @@ def tables_in(page: Element, section: str) -> list[str | None]:
     return [article.attributes["id"] for article in page.one("section", id=section).all("article")]
 
 
-@pytest.mark.slow
 def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path) -> None:
     page = read(report_of(ResultsFile(export_table_5(tmp_path))))
     assert tables_in(page, "tables") == ["table5b"]
@@ -376,7 +370,6 @@ def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path
         assert fold.children[0].one("code").text == f"make {table} PROFILE=laptop"
 
 
-@pytest.mark.slow
 def test_a_page_without_results_says_how_to_begin() -> None:
     page = read(report_of(InMemoryResults()))
     assert tables_in(page, "tables") == []

@@ -328,7 +328,6 @@ def call_in_child(work: Callable[..., Any], *arguments: Any) -> Any:
         return pool.submit(work, *arguments).result()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("share", soak_except([0.04, 0.1], 0.04))
 def test_the_corpus_causes_no_traceback(share: float, tmp_path: Path) -> None:
     refused, known = call_in_child(read_corpus, list(KINDS), tmp_path, share)

@@ -110,7 +110,6 @@ def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
     assert not any(map(is_downloadable, ["imagenet", "imagenet100", "digits", "pets-synthetic", "mine"]))
 
 
-@pytest.mark.slow
 def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_path: Path, capsys: Captured) -> None:
     server.add_repository(*birdsnap.HUB_COPY, {"train.parquet": b"damaged", "test.parquet": b"damaged"})
     assert main(["prepare", "table3", "--download"]) == 1
@@ -130,7 +129,6 @@ def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_pa
     assert not server.asked
 
 
-@pytest.mark.slow
 def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, published: Path) -> None:
     server.add_repository(*pets.HUB_COPY, read_shards(published))
     assert main(["prepare", "pets", "--download", f"{server.url}/mistyped"]) == 2
@@ -139,7 +137,6 @@ def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, publi
     assert dataset_facts("pets").split_id.startswith("copy-")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dataset", "fault", "sign"),
     [
@@ -172,7 +169,6 @@ def test_a_wrong_download_is_refused(
     assert main(command) == main(["prepare", dataset, "--check"]) == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dataset", "is_foreseen"), soak_except(product(FILES, [True, False]), ("pets", True), ("cars", False))
 )
@@ -194,7 +190,6 @@ def test_a_full_disk_ends_a_download_in_one_sentence(
     assert main(["prepare", dataset, "--download"]) == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "name"),
     [
@@ -213,7 +208,6 @@ def test_a_wrong_command_asks_no_server(server: DatasetServer, arguments: str, n
     assert not server.asked
 
 
-@pytest.mark.slow
 def test_a_submitted_job_needs_no_network(
     server: DatasetServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

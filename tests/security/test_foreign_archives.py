@@ -86,7 +86,6 @@ def little_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archives, "SPARE_BYTES", 100_000)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("little_room")
 def test_archives_that_unpack_to_too_much_are_refused(source: Path) -> None:
     zeros = io.BytesIO(bytes(20_000_000))

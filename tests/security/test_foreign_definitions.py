@@ -133,7 +133,6 @@ def test_no_file_is_written_elsewhere(folder: Path) -> None:
         assert not list(folder.rglob("planted*"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("start", ["", "../../", "{folder}/", "~/"])
 def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
     """Check each place that can name a file, with paths from the working folder, the definition, the root and home."""
@@ -166,7 +165,6 @@ def test_a_method_cannot_serve_as_a_recipe() -> None:
             read_study(define({"recipe": f"{COPIES}/theirs.{ending}"}, describe_method({})))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["../../up", "/root", "a/b", "..", CLEARS, "x" * 300, "table5b", "5b", "mine.yaml"])
 def test_a_name_leads_to_no_other_folder_or_target(name: str) -> None:
     read_study(define({}))
@@ -197,7 +195,6 @@ INVALID = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", INVALID)
 def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
     with pytest.raises(ConfigError):
@@ -205,7 +202,6 @@ def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
     assert not (folder / "executed").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     soak_except([None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], CLEARS, {CLEARS: CLEARS}),

@@ -46,7 +46,6 @@ def plant_encoder(folder: Path) -> Path:
     return evidence
 
 
-@pytest.mark.slow
 def test_a_results_directory_that_maps_a_hub_name_to_code_is_refused_until_trusted(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -95,7 +94,6 @@ def test_a_folder_with_only_imported_encoders_is_refused_until_trusted(
     assert paths.output_root() == folder
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("home", ["", "../home"])
 def test_the_users_own_imports_need_no_trust_but_their_copy_does(
     home: str, folder: Path, monkeypatch: pytest.MonkeyPatch
@@ -127,7 +125,6 @@ def test_a_results_directory_of_an_earlier_version_is_left_alone(
     assert home_folder() == folder / ".harness"
 
 
-@pytest.mark.slow
 def test_a_new_results_directory_is_trusted_and_can_be_moved(folder: Path) -> None:
     with ProcessPoolExecutor(4, get_context("spawn")) as commands:
         homes = [commands.submit(home_folder) for _ in range(4)]
@@ -193,7 +190,6 @@ def test_the_own_checkout_needs_no_proof(way: str, folder: Path, monkeypatch: py
     assert not home_folder().exists()
 
 
-@pytest.mark.slow
 def test_a_plan_makes_a_results_directory_only_if_it_needs_one(folder: Path) -> None:
     assert (main(["plan", "5b"]), main(["status"]), list(folder.iterdir())) == (0, 0, [])
     assert main(["plan", "byol_r50_300ep", "--set", "data.image_size=20"]) == 0  # counts a network, and keeps the count

@@ -58,7 +58,6 @@ def write_results() -> None:
     write_results_file(Path("results.json"), results, results.records, "test")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "link"),
     [
@@ -84,7 +83,6 @@ def test_a_link_in_an_output_folder_is_refused(
     assert mentions(capsys.readouterr().err, link)
 
 
-@pytest.mark.slow
 def test_a_trusted_checkout_may_link_its_tables_to_another_folder(download: Path, thesis: Path) -> None:
     write_results()
     copy_declarations(download)
@@ -93,7 +91,6 @@ def test_a_trusted_checkout_may_link_its_tables_to_another_folder(download: Path
     assert (thesis / "table5b.csv").is_file()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_temporary", [False, True])
 @pytest.mark.usefixtures("checkout")
 def test_an_export_replaces_a_link_instead_of_following_it(is_temporary: bool, download: Path, thesis: Path) -> None:

@@ -49,7 +49,6 @@ def test_tags_are_refused(content: str, names: list[object], tmp_path: Path, mon
     assert not (tmp_path / "ran").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "names"),
     [
@@ -65,7 +64,6 @@ def test_large_files_are_refused(content: str, names: list[object], tmp_path: Pa
     assert mentions(refuse(tmp_path / "file.yaml", content), *names)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "content",
     ["a: " + "[" * 400_000, "a: " + "{a: " * 200_000, "- " * 400_000 + "x", "? " * 400_000 + "x", "a: &a [*a]"],

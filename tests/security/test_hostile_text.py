@@ -70,7 +70,6 @@ def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd:
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", HOSTILE)
 def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that cell names cannot be spreadsheet formulas, because the CSV contains them unchanged."""

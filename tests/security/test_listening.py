@@ -23,7 +23,7 @@ from harness.launch.ray_cluster import connect_to_ray
 from harness.launch.ray_train.trainer import train_with_workers
 from tests.support import CHECKOUT, python_path
 
-pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.ray, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -105,7 +105,6 @@ def test_commands_touch_nothing_outside_the_home(home: Path, capsys: pytest.Capt
     assert {path: path.stat().st_mtime_ns for path in home.rglob("*")} == before
 
 
-@pytest.mark.slow
 def test_files_are_writable_by_others_only_if_the_umask_allows_it(tmp_path: Path) -> None:
     before = os.umask(0o022)
     try:

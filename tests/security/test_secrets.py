@@ -98,7 +98,6 @@ def kept(folder: Path) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file() and PART.encode() in path.read_bytes()]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("secret", soak_except([SECRET, "S3cr-plain"], SECRET))
 @pytest.mark.parametrize("scheme", ["http", "postgresql", "nonsense"])
 def test_failed_commands_print_no_password(
@@ -147,7 +146,6 @@ def test_a_malformed_uri_gives_an_error_without_its_password(
         assert PART not in shown
 
 
-@pytest.mark.slow
 def test_successful_commands_print_no_password(
     checkout: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,7 +175,6 @@ def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.
     assert PART not in str(caught.value)
 
 
-@pytest.mark.slow
 def test_the_web_interface_listens_only_on_loopback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check also that it gets its database and its artifacts in the environment variables that MLflow reads."""
     started: list[tuple[list[str], dict[str, str]]] = []

@@ -111,7 +111,6 @@ def test_no_command_is_forgotten() -> None:
     assert {command.split()[0] for command in INVOCATIONS} == COMMANDS.keys()
 
 
-@pytest.mark.slow
 def test_python_m_harness_imports_nothing_from_the_working_folder(tmp_path: Path) -> None:
     """Check `python -m`, which puts the working folder first on the path."""
     checkout = Checkout(tmp_path)
@@ -122,7 +121,6 @@ def test_python_m_harness_imports_nothing_from_the_working_folder(tmp_path: Path
     assert mentions(done.stderr, "results.json", "harness export results")
 
 
-@pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.server
 @pytest.mark.timeout(1200)
@@ -191,7 +189,6 @@ def test_the_functions_for_notebooks_import_nothing_from_the_working_folder(
     assert evidence.read_text() in (f"multiprocessing {child}\n", f"linecache {child}\n")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["", "import numba"], ids=["command", "notebook"])
 def test_a_file_cannot_choose_the_cache_of_numba(earlier: str, tmp_path: Path) -> None:
     """Check that a file cannot choose numba's cache, whose files are pickles, even if a notebook has imported numba."""
@@ -200,7 +197,6 @@ def test_a_file_cannot_choose_the_cache_of_numba(earlier: str, tmp_path: Path) -
     assert run_python(earlier + COMPILE, tmp_path).split() == ["''", "1", "''"]
 
 
-@pytest.mark.slow
 @pytest.mark.ffcv
 def test_ffcv_uses_no_settings_or_libraries_of_the_working_folder(tmp_path: Path) -> None:
     """Check that FFCV's import reads no settings of numba there, and that later programs load no libraries from it."""

@@ -27,7 +27,7 @@ from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("outside_checkout")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("outside_checkout")]
 RECIPE = "byol_r50_300ep"
 # The first file of each kind of evaluation.
 EVALUATIONS = {
@@ -118,7 +118,6 @@ def check_refused(evaluation: str, key: str, length: int, numbers: list[float]) 
         assert names_option_and_number(caught.value, key, number)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("evaluation", "key", "length"), list(list_cases()))
 def test_a_wrong_number_is_refused_with_its_option(evaluation: str, key: str, length: int) -> None:
     check_refused(evaluation, key, length, list_wrong_numbers(key, length))
@@ -181,7 +180,6 @@ def test_an_unusual_number_is_accepted(key: str, value: Any) -> None:
     assert found == value
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", EXAMPLE_METHODS.values(), ids=EXAMPLE_METHODS)
 def test_a_wrong_number_for_an_example_method_is_refused(method: Path) -> None:
     numeric = [name for name, default in read_method(method).settings.items() if type(default) in (int, float)]

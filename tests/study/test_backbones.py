@@ -80,7 +80,6 @@ def test_a_continued_training_starts_with_the_weights(digits: Dataset) -> None:
             assert bitwise_equal(dict(task.state.method.get_submodule(name).state_dict()), tensors)
 
 
-@pytest.mark.slow
 @pytest.mark.gpu
 def test_both_networks_start_with_calibrated_norms(digits: Dataset) -> None:
     """Check on a device that training mode gives the file's features, and that random weights ignore the setting."""
@@ -97,7 +96,6 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset) -> None:
     assert both.cell_seeds[0].encoder_key == run_key(pretraining(name="plain"))
 
 
-@pytest.mark.slow
 def test_weights_are_identified_by_their_content() -> None:
     """Check that a copy of a file gives the same run, and that new content under the old name gives another."""
     save_resnet("start.pth")
@@ -141,7 +139,6 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
     assert mentions(second, "two")
 
 
-@pytest.mark.slow
 def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
     """Check a pretrained encoder against timm's own model with the exported tensors."""
     cell_seed = expand(
@@ -166,7 +163,6 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
         torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("patch", "notes"), [pytest.param(8, 0, marks=pytest.mark.soak), (16, 1)])
 def test_a_run_says_if_an_image_is_a_single_patch(data: Path, patch: int, notes: int) -> None:
     spec = pretraining(*(setting.replace("patch_size=4", f"patch_size={patch}") for setting in TINY_VIT))
@@ -175,7 +171,6 @@ def test_a_run_says_if_an_image_is_a_single_patch(data: Path, patch: int, notes:
     assert sum("model.arguments.patch_size" in note for note in record.notes) == notes
 
 
-@pytest.mark.slow
 def test_the_masks_of_a_step_do_not_depend_on_earlier_rng_state(digits: Dataset) -> None:
     """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
     spec = pretraining(*TINY_VIT)
@@ -198,7 +193,6 @@ def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Datase
         torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "names"),
     [
@@ -226,7 +220,6 @@ def test_a_wrong_backbone_is_refused_before_anything_trains(
     assert mentions(capsys.readouterr().err.splitlines()[-1], *names)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "family"),
     [

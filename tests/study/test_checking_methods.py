@@ -74,7 +74,6 @@ def test_a_mistake_is_located_in_the_users_file(capsys: pytest.CaptureFixture[st
     assert mentions(capsys.readouterr().err, " mine.py", 15, "z = zz", "NameError")
 
 
-@pytest.mark.slow
 def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that neither more cells nor a repeated command check again, and that the caller's generator is kept."""
     write_module_method(Path())
@@ -85,7 +84,6 @@ def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
     assert torch.equal(torch.get_rng_state(), generator)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("options", "verdicts"), [("", 1), pytest.param(LARGE, 0, marks=pytest.mark.soak)])
 def test_the_whitening_loss_of_lightly_is_not_refused(
     options: str, verdicts: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -99,7 +97,6 @@ def test_the_whitening_loss_of_lightly_is_not_refused(
     assert ("w_size" in capsys.readouterr().out) == (verdicts == 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("gather", "code"), [pytest.param("self.gather", 0, marks=pytest.mark.soak), ("", 2)])
 def test_a_whitening_loss_must_gather_on_two_workers(gather: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
@@ -117,7 +114,6 @@ def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.Monk
     assert main(SWEEP.split()) == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("layer", "sizes"), [pytest.param("nn.Identity()", {64}, marks=pytest.mark.soak), ("nn.Linear(96, 96)", {64, 96})]
 )
@@ -133,7 +129,6 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
     assert seen == sizes
 
 
-@pytest.mark.slow
 def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the error names the model as the user wrote it, and the setting of the small crops."""
     settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]

@@ -89,7 +89,6 @@ def test_a_wrong_method_or_setting_gives_one_sentence(
     assert mentions(line, *names)
 
 
-@pytest.mark.slow
 def test_plans_do_not_import_torch() -> None:
     """Check that a sweep with a custom method is planned without torch, and thus without executing the method."""
     program = f"import sys; from harness.cli import main; main({['plan', *SWEEP[1:]]}); print('torch' in sys.modules)"
@@ -97,7 +96,6 @@ def test_plans_do_not_import_torch() -> None:
     assert done.stdout.splitlines()[-1] == "False"
 
 
-@pytest.mark.slow
 def test_methods_beside_each_other(tmp_path: Path) -> None:
     """Check that custom methods and recipes become rows of one table, with the runs that each has alone.
 
@@ -124,7 +122,6 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert rows[2:] == ["mine", "BYOL", "VICReg", UNTRAINED_TITLE]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 def test_the_sweep_of_the_examples(profile: str) -> None:
     """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is shared with Table 5b."""

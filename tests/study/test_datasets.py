@@ -58,7 +58,6 @@ def pretrained(home: Path, table: str, profile: str) -> None:
             RunsFolder(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]
 
 
-@pytest.mark.slow
 def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a sweep of Table 3 without its twelve transfer datasets names them in one line and exits with 1.
 
@@ -77,14 +76,12 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     assert (pets.count(", Pets"), pets.count("DTD")) == (7, 0)
 
 
-@pytest.mark.slow
 def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "table3", "--profile", "cifar10"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, "cifar10/manifest.json", "harness prepare cifar10 --download")
 
 
-@pytest.mark.slow
 def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "table3", "--profile", "imagenet"]) == 0
     assert "`harness prepare imagenet --source FOLDER`" in capsys.readouterr().out
@@ -93,7 +90,6 @@ def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.Captur
     assert mentions(line, "harness prepare imagenet --source FOLDER", "harness prepare dtd --download")
 
 
-@pytest.mark.slow
 def test_generated_datasets_are_not_requested(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a report at the laptop profile does not ask for datasets, since a sweep generates them."""
     assert main(["report", "table3"]) == 0
@@ -175,7 +171,6 @@ def prepare_all_but(absent: str, data: Path, monkeypatch: pytest.MonkeyPatch) ->
         manifest_of(name, data / name)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("absent", "other_table", "lost_files"),
     [
@@ -221,7 +216,6 @@ def test_one_missing_dataset_holds_back_only_its_cells(
     assert Path("tables/built/imagenet/table3.md").exists()
 
 
-@pytest.mark.slow
 def test_a_plan_names_the_missing_dataset(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -91,7 +91,6 @@ def _add_row(table: str, *encoders: str, **labels: str) -> str:
     return experiment.id
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("table", soak_except(CUSTOM_CELLS, "1a", "3", "4a"))
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
@@ -110,7 +109,6 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     assert not layout.paper.keys() & set(chosen.cells)
 
 
-@pytest.mark.slow
 def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     finish: Finish, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -141,7 +139,6 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     assert frame["value"]["linear.top1", "custom.mine"] == 74.3
 
 
-@pytest.mark.slow
 def test_with_one_dataset_its_cells_run_cheapest_first(
     finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -195,7 +192,6 @@ def test_a_report_with_custom_rows_does_not_overwrite_the_paper_report(
     assert "70.0" in find_file(source.parent / "tables", "table1a-with-mine", "tex").read_text(encoding="utf-8")
 
 
-@pytest.mark.slow
 def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that no number passes for ImageNet's although no pretraining tells the scale."""
     finish(_add_row("1a"), "cifar10", "custom.mine", {"linear_imagenet.top1": 80.0})
@@ -206,7 +202,6 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     assert any(mentions(line, "laptop", "--profile imagenet") for line in capfd.readouterr().out.splitlines())
 
 
-@pytest.mark.slow
 def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat"]) == 0
     capfd.readouterr()
@@ -225,14 +220,12 @@ def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: p
     assert saved_names() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("words", [["--label", "A"], ["--encoder", "mine", "--label", "\x1b[2J"]])
 def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "1a", *words]) == 2
     assert "--label" in capfd.readouterr().err
 
 
-@pytest.mark.slow
 def test_the_id_of_a_table_does_not_depend_on_the_order_of_its_encoders() -> None:
     assert _add_row("1a", "mine", "byol") == _add_row("1a", "byol", "mine")
 

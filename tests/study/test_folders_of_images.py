@@ -67,7 +67,6 @@ def find_pretraining(experiment: harness.Experiment, profile: str = "laptop") ->
     return spec
 
 
-@pytest.mark.slow
 def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) -> None:
     write_file(Path("photos/broken.jpg"), b"text")
     assert main(make_command("run", "--data photos --evaluate none --debug")) == 0
@@ -97,7 +96,6 @@ def test_given_weights_are_compared_with_their_continuation_as_an_encoder(capsys
     assert f"<strong>{scores['value'].max():.1f}</strong>" in page
 
 
-@pytest.mark.slow
 def test_knn_monitors_pretraining_on_unlabelled_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check kNN on the images of `--evaluate-on`: from step 0, once despite a resume, and without any effect."""
     planned = list[tuple[Plan, Site]]()
@@ -157,7 +155,6 @@ def test_given_weights_are_calibrated_unless_a_setting_or_a_recipe_says_otherwis
     assert "calibrate_norms" not in to_json_value(by_setting)["model"], "as in the keys of earlier runs"
 
 
-@pytest.mark.slow
 def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -> None:
     tested = sum(by_hash(name) == "test" for name in FILES)
     apart = harness.experiment(EXAMPLE, data="photos", evaluate_on="garden", set=TINY)

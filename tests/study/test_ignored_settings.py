@@ -172,7 +172,6 @@ def test_reading_an_example_and_executing_it_find_the_same_unused_settings(name:
     assert find_unused_settings(example_spec(name), file, runs, CLASS_SETTINGS) == set(read_method(file).unused)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "values"),
     [
@@ -190,13 +189,11 @@ def test_the_method_check_refuses_a_setting_that_the_source_does_not_rule_out(
         study.check()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(EXAMPLE_METHODS, "moco"))
 def test_the_example_methods_accept_a_timm_encoder(name: str) -> None:
     assert Study(method=name, set={"encoder": TIMM}).check().plan.missing
 
 
-@pytest.mark.slow
 def test_the_method_check_accepts_a_late_read_and_only_warns_in_a_comparison(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -251,7 +248,6 @@ def test_group_norm_is_refused_for_supervised_training_of_a_timm_encoder() -> No
         expand("supervised_r50", set={"norm": "group", "encoder": TIMM})
 
 
-@pytest.mark.slow
 def test_the_table_names_the_method_that_lacks_a_setting() -> None:
     legend = read_legend(Study(method=["byol", "moco"], set={"head_bias": True}, name="mine"))
     (line,) = (line for line in legend if mentions(line, "Head bias"))

@@ -40,7 +40,6 @@ def test_the_untrained_baseline_has_the_initial_weights_of_the_pretraining(encod
     assert float(weight.std()) == pytest.approx((2 / (len(weight) * 3 * 3)) ** 0.5, rel=0.02)
 
 
-@pytest.mark.slow
 def test_an_encoder_that_initialises_itself_keeps_its_baseline() -> None:
     trained, untrained = expand(encoder="timm/test_resnet")
     with_other_heads, same_untrained = expand(encoder="timm/test_resnet", init="torchvision")

@@ -65,7 +65,6 @@ def difference(request: pytest.FixtureRequest) -> list[str]:
     return request.param
 
 
-@pytest.mark.slow
 def test_a_report_keeps_the_table_and_points_to_its_results(
     difference: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -74,7 +73,6 @@ def test_a_report_keeps_the_table_and_points_to_its_results(
     assert mentions(capsys.readouterr().err, *difference)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["plan", "run"])
 def test_results_with_other_settings_are_named_before_any_cost(
     command: str, difference: list[str], capsys: pytest.CaptureFixture[str]
@@ -84,7 +82,6 @@ def test_results_with_other_settings_are_named_before_any_cost(
     assert mentions(capsys.readouterr().err, *difference)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "has_index"),
     soak_except(
@@ -120,7 +117,6 @@ def test_a_damaged_index_is_named_and_costs_no_result(capsys: pytest.CaptureFixt
     assert "61.5" in TABLE.read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("difference")
 def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
     assert main(["clean", "--yes"]) == 0
@@ -131,7 +127,6 @@ def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
     assert [record.kind for record in runs.read_all(runs.keys()).values()] == ["pretrain"]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("difference")
 def test_an_export_holds_all_results(runs: RunsFolder) -> None:
     assert main(["export", "results"]) == 0
@@ -161,7 +156,6 @@ def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.Cap
     assert "byol" in note
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("outdated_runs")
 def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixture[str]) -> None:
     write_json(
@@ -172,7 +166,6 @@ def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixt
     assert capsys.readouterr().err == ""
 
 
-@pytest.mark.slow
 def test_redoing_says_its_cost_and_asks(
     outdated_runs: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -181,7 +174,6 @@ def test_redoing_says_its_cost_and_asks(
     assert runs.read_all(runs.keys()) == outdated_runs
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", soak_except(["table1a", "table1a:byol"], "table1a"))
 def test_retiring_can_be_undone_after_the_repetition_has_begun(
     name: str, outdated_runs: dict[str, Record], runs: RunsFolder, hold_run: Callable[[str], Attempt]
@@ -198,7 +190,6 @@ def test_retiring_can_be_undone_after_the_repetition_has_begun(
     assert (runs.attempt_folder(key) / ENCODER_FILE).read_text() == "weights"
 
 
-@pytest.mark.slow
 def test_an_export_fails_if_the_storage_hides_a_run(
     outdated_runs: dict[str, Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +202,6 @@ def test_an_export_fails_if_the_storage_hides_a_run(
     assert not Path("results.json.gz").exists()
 
 
-@pytest.mark.slow
 def test_an_untrained_row_alone_does_not_replace_a_table() -> None:
     """Check a table in which one row is unaffected by the change of its recipe."""
     assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0

@@ -169,7 +169,6 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     assert any(mentions(note, "MoCo", "BYOL") for note in layout.notes) != has_probe
 
 
-@pytest.mark.slow
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write_record: Callable[..., Record]) -> None:
     def advised(profile: str) -> list[str]:
         report = Study(["1a", "16"], method=mine, seeds=1, profile=profile).report()
@@ -210,7 +209,6 @@ def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> 
     assert batches == {4, 8, 16, 32, 64, 128}
 
 
-@pytest.mark.slow
 def test_the_column_and_its_figure_show_the_methods_results(
     mine: str, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -129,7 +129,6 @@ def test_a_diverged_encoder_has_the_error_rate_of_guessing() -> None:
     assert ERROR.chance(10) == 90
 
 
-@pytest.mark.slow
 def test_a_search_with_early_stopping_prefers_the_lowest_error(
     use_metric: UseMetric, outcomes: Outcomes, drawn_figures: list[Figure]
 ) -> None:
@@ -150,7 +149,6 @@ def test_a_search_with_early_stopping_prefers_the_lowest_error(
     assert list(stopped.get_ydata()) == [1], "the top edge is the side of the high errors"
 
 
-@pytest.mark.slow
 def test_the_best_error_so_far_falls(use_metric: UseMetric, outcomes: Outcomes, drawn_figures: list[Figure]) -> None:
     use_metric(ERROR)
     outcomes |= {0.1: 31.0, 0.2: 12.0}
@@ -161,7 +159,6 @@ def test_the_best_error_so_far_falls(use_metric: UseMetric, outcomes: Outcomes, 
     assert best_so_far == [min(trials[: count + 1]) for count in range(4)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("metric", "named"), [(ERROR, ["24.0"]), (NMI, [])])
 def test_a_small_test_split_gives_an_interval_only_for_a_share_of_images(
     metric: Metric, named: list[str], use_metric: UseMetric, outcomes: Outcomes, monkeypatch: pytest.MonkeyPatch
@@ -187,7 +184,6 @@ def measure_nmi(size: int, train: Any, scored: Any) -> float:
     return float(normalized_mutual_info_score(scored.labels, clusters))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("metric", "measure", "sizes"),
     [(ERROR, measure_error, (1000, 3)), (NMI, measure_nmi, (2, 10))],

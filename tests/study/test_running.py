@@ -43,7 +43,6 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     return replace_by
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 @pytest.mark.parametrize("name", ["tune", "ray"])
 def test_a_folder_to_which_ray_cannot_write_is_refused_before_ray_starts(
@@ -55,7 +54,6 @@ def test_a_folder_to_which_ray_cannot_write_is_refused_before_ray_starts(
     assert mentions(capsys.readouterr().err, tmp_path / name)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_selected_cells_do_not_limit_the_report(
     write_record: Callable[..., Record],
@@ -78,7 +76,6 @@ def test_selected_cells_do_not_limit_the_report(
     assert set(ours) >= set(declared_cell_ids("5b"))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_results_of_changed_code_are_named_and_repeated_on_request(
     write_record: Callable[..., Record],
@@ -107,7 +104,6 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     assert states == {cell_seed.encoder_key: "done", evaluation.key: "retired"}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_failed_run_that_another_job_has_finished_is_evaluated(
     write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
@@ -161,7 +157,6 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}["simclr"] == "80.0"
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_note_of_many_runs_is_printed_once(
     sweeping: Callable[[Callable[[], None]], None],
@@ -180,7 +175,6 @@ def test_a_note_of_many_runs_is_printed_once(
     assert line.count("table5b:byol") == 3, "only three of the four runs are named"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])
 @pytest.mark.usefixtures("without_mlflow")
 def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
@@ -210,7 +204,6 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     assert capsys.readouterr().out.count("**Table 5b.**") == printed
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
 @pytest.mark.parametrize("options", [[], ["--cell", "byol"]])
 def test_warnings_appear_once_and_only_for_the_selected_cells(

@@ -114,7 +114,6 @@ def split_rows(printed: str) -> list[list[str]]:
     return rows[2:]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_each_method_has_its_own_winner(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, drawn_figures: list[Figure]
@@ -161,7 +160,6 @@ def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
-@pytest.mark.slow
 def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: dict[str, Any]) -> None:
     trained: list[tuple[str, float]] = []
 
@@ -231,7 +229,6 @@ def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 
 
-@pytest.mark.slow
 def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int]]) -> None:
     """Check that a search varies a parameter of a method's class, and that its best run keeps the method's recipe."""
     options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
@@ -261,7 +258,6 @@ def test_a_search_saves_one_experiment_and_returns_both_tables() -> None:
     assert main(["sweep", "simclr", "--name", "mine.best"]) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "names"),
     [
@@ -287,7 +283,6 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
     assert sorted(path.name for path in (tmp_path / "experiments").glob("[!.]*")) == ["known", "listed"]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0

@@ -67,7 +67,6 @@ def test_the_option_changes_no_key_and_no_name() -> None:
     assert [run.key for run in keeping.plan().todo] == [run.key for run in plain.plan().todo]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("outside_checkout")
 def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None:
     declare(["run", *TRAINING, "--snapshot-every", "2"])
@@ -86,7 +85,6 @@ def test_an_interval_that_keeps_nothing_is_refused(
     assert mentions(refuse(capsys, command, *TRAINING, f"--snapshot-every={every}"), "--snapshot-every", *names)
 
 
-@pytest.mark.slow
 def test_the_plan_counts_the_size_of_the_files(key: str, runs: RunsFolder) -> None:
     other_seed = [*TRAINING, "--first-seed", "1"]
     without, with_two = (read_plan(*other_seed, "--snapshot-every", every)["disk"] for every in "01")
@@ -95,7 +93,6 @@ def test_the_plan_counts_the_size_of_the_files(key: str, runs: RunsFolder) -> No
         assert with_two[name] - without[name] == pytest.approx(written, rel=0.05)
 
 
-@pytest.mark.slow
 def test_export_and_load_encoder_give_the_named_epoch(key: str, runs: RunsFolder, capsys: Capture) -> None:
     saved = load_file(snapshot_file(runs.attempt_folder(key), 2))
     assert main(["export", "mine:byol_r50_300ep@2", "--seed", "0"]) == 0
@@ -112,7 +109,6 @@ def test_export_and_load_encoder_give_the_named_epoch(key: str, runs: RunsFolder
         harness.load_method("mine@2")
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("key")
 @pytest.mark.parametrize("encoders", [["mine@all"], ["mine@1", "mine@2", "mine"]])
 def test_only_the_best_snapshot_shows_its_test_result(
@@ -140,7 +136,6 @@ def test_only_the_best_snapshot_shows_its_test_result(
     assert len(harness.results("epochs", test="all").query(f"metric == '{TOP1}'")) == 3
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("key")
 def test_snapshots_and_a_grid_of_the_evaluation_have_one_winner(write_record: Callable[..., Record]) -> None:
     declare(["evaluate", "mine@1", "mine@2", "--grid", "evaluate.epochs=1,2", "--name", "epochs"])
@@ -149,7 +144,6 @@ def test_snapshots_and_a_grid_of_the_evaluation_have_one_winner(write_record: Ca
     assert list_shown("epochs", TOP1) == [cells[2]]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("key")
 def test_snapshots_compete_in_a_table_of_the_paper(write_record: Callable[..., Record]) -> None:
     declare(["run", "1a", "--encoder", "mine@1", "--encoder", "mine@2", "--name", "epochs"])
@@ -159,7 +153,6 @@ def test_snapshots_compete_in_a_table_of_the_paper(write_record: Callable[..., R
     assert main(["report", "epochs"]) == 0
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("key")
 def test_a_search_over_the_evaluation_tests_only_one_snapshot(write_record: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
@@ -171,7 +164,6 @@ def test_a_search_over_the_evaluation_tests_only_one_snapshot(write_record: Call
     assert set(list_shown("epochs", TOP1)) == {second}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("key")
 def test_snapshots_are_not_chosen_by_an_evaluation_without_a_validation_score(capsys: Capture) -> None:
     assert mentions(refuse(capsys, "plan", "4b", "--encoder", "mine@all"), "--test all")
@@ -179,7 +171,6 @@ def test_snapshots_are_not_chosen_by_an_evaluation_without_a_validation_score(ca
     assert mentions(refuse(capsys, "evaluate", "mine@all", "--evaluate", "linear_raft"), "train+valid", "--test all")
 
 
-@pytest.mark.slow
 def test_clean_deletes_snapshots_only_on_request(key: str, runs: RunsFolder, capsys: Capture) -> None:
     files = set(runs.path.rglob("*"))
     assert main(["clean", "--yes"]) == 0
@@ -190,7 +181,6 @@ def test_clean_deletes_snapshots_only_on_request(key: str, runs: RunsFolder, cap
     assert set(runs.path.rglob("*")) == {file for file in files if not file.is_relative_to(folder)}
 
 
-@pytest.mark.slow
 def test_a_finished_run_without_snapshots_says_how_to_get_them(key: str, runs: RunsFolder, capsys: Capture) -> None:
     shutil.rmtree(snapshot_file(runs.attempt_folder(key), 1).parent)
     remedy = (f"--retire {key}", "--snapshot-every")

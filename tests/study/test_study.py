@@ -79,7 +79,6 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
     return {one.cell: one.pretraining for one in study.resolved.requested[0].cell_seeds if one.pretraining}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "target"), soak_except(product(COMMANDS, TARGETS), *zip(COMMANDS, TARGETS, strict=True))
 )
@@ -102,7 +101,6 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
     assert set(saved_names()) == ({"saved", table_spec.name} if command == "run" else {"saved"})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "target"),
     soak_except(product(OPTIONS, MODIFIED_TARGETS), *zip(OPTIONS, MODIFIED_TARGETS, strict=True)),
@@ -116,7 +114,6 @@ def test_every_target_takes_every_option(option: str, target: str) -> None:
     assert set(table.cells) >= pretrainings(study).keys()
 
 
-@pytest.mark.slow
 def test_a_changed_table_stands_beside_the_original_without_verdicts(write_record: Callable[..., Record]) -> None:
     studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
     for study in studies:
@@ -156,7 +153,6 @@ def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
     assert ("crop_scale" in planned, "crop_scale" in noted) == (False, True)
 
 
-@pytest.mark.slow
 def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a real run, and that the results directory, a results file and MLflow each rebuild its table alone."""
     short = {"schedule.epochs": 1, "evaluate.epochs": 1}
@@ -175,7 +171,6 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
         assert render_details(Study("mine", source=source).report().tables["mine"]) == table
 
 
-@pytest.mark.slow
 def test_a_results_file_brings_encoders_methods_and_datasets(
     write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -295,7 +290,6 @@ def test_every_row_of_another_papers_table_trains() -> None:
     assert study.results().query("metric == 'pretrain.loss'")["value"].nunique() == 4
 
 
-@pytest.mark.slow
 def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
     """Check an error that the import cannot see; the driver retries no CustomCodeError."""
     Path("net.py").write_text(

@@ -61,7 +61,6 @@ def test_a_sweep_shares_runs_with_tables() -> None:
     assert len(keys[0] & keys[1]) == 3
 
 
-@pytest.mark.slow
 def test_all_test_results_on_request(
     write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -76,7 +75,6 @@ def test_all_test_results_on_request(
     assert used == [tmp_path / "experiments" / "open" / "laptop"]
 
 
-@pytest.mark.slow
 def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], drawn_figures: list[Figure]) -> None:
     """Check that each panel shows all validation scores, and their means over the other two settings."""
     declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])

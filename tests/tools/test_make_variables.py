@@ -62,7 +62,6 @@ def test_every_documented_variable_is_checked() -> None:
     assert {name for name in documented if not name.startswith(exported)} == VARIABLES.keys()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("variable", VARIABLES)
 def test_no_target_ignores_a_variable(variable: str) -> None:
     value, expected = VARIABLES[variable]

@@ -214,7 +214,7 @@ def test_a_cpu_build_that_cannot_be_imported_is_replaced(tmp_path: Path) -> None
 
 
 @needs_laptop
-@pytest.mark.parametrize("index", ["refuses", pytest.param("never answers", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("index", ["refuses", "never answers"])
 def test_a_laptop_that_reaches_only_pypi_gets_the_cuda_build(tmp_path: Path, index: str) -> None:
     with socket.socket() as proxy:
         proxy.bind(("127.0.0.1", 0))
@@ -329,7 +329,6 @@ def test_ffcv_is_installed_before_jpeg_files_may_be_read(tmp_path: Path, words: 
     assert installs_ffcv(tmp_path, *words.split())
 
 
-@pytest.mark.slow
 def test_only_tables_and_figures_on_the_digits_go_without_ffcv(tmp_path: Path) -> None:
     for target in ("figures", *(f"table{table}" for table in table_ids())):
         datasets = {run.dataset for run in Study(target).plan().plan.runs}

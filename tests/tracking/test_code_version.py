@@ -146,6 +146,7 @@ def test_an_edit_to_the_learning_rate_rule_marks_every_run(mark: Callable[[], se
     assert mark() == EVERY_RUN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "marked"),
     [
@@ -165,6 +166,7 @@ def test_an_edit_to_an_estimate_marks_no_run(
     assert mark() == marked
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "marked"), [("training/lars", EVERY_RUN), ("models/norm", EVERY_RUN), ("evaluation/seal", EVALUATIONS)]
 )
@@ -177,6 +179,7 @@ def test_a_module_that_becomes_a_package_still_counts(
     assert f"{module}/__init__.py" in hash_code(specs["linear"])
 
 
+@pytest.mark.slow
 def test_a_fix_that_arrives_after_the_import_is_not_recorded(specs: dict[str, RunSpec], copy: Path) -> None:
     """Check in a new process that the digest is that of the imported code, whatever the files contain later."""
     script = """

@@ -150,6 +150,7 @@ class Curve(MemoryStore):
         return self._points
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(
     st.lists(

@@ -205,6 +205,7 @@ def _two_updates(table: str, cell: str, digits: Dataset) -> Pretraining:
     return task
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("table", "cell"), [("raft1", "raft"), ("raft_supervised", "supervised")])
 def test_runs_with_and_without_labels_count(table: str, cell: str, digits: Dataset) -> None:
     """Check that both kinds of run in the figure count every image of their updates."""

@@ -74,6 +74,7 @@ def test_the_target_moves_once_per_update() -> None:
     assert state.step == state.method.metrics()["ema_updates"] == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("predictor", [True, False])
 @pytest.mark.parametrize("beta", [0.0, 1.0])
 @pytest.mark.parametrize("target", ["ema", "constant", "stop_gradient", "online"])
@@ -99,6 +100,7 @@ def test_every_variant_trains(predictor: bool, target: str, beta: float) -> None
         assert all(torch.equal(weight, state.method.get_parameter(name)) for name, weight in frozen.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MECHANISMS)
 def test_every_mechanism_trains(name: str) -> None:
     """Check for the variants in Tables 14 to 22 and RAFT that losses are in range and only trainable weights change."""

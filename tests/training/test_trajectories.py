@@ -76,7 +76,7 @@ def _rounded(value: float) -> float:
     return float(f"{value:.{DIGITS}g}")
 
 
-# `make test` checks every cell of Table 5b and these cells of the RAFT paper; CI checks all cells.
+# `make test` checks every cell of Table 5b and these cells of the RAFT paper; `make test-all` checks all cells.
 QUICK = ("raft_lp", "byol_prime_lp")
 
 

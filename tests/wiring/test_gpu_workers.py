@@ -35,6 +35,7 @@ from harness.tracking.records import RunsFolder, read_spec
 from tests.support.messages import raises_naming
 from tests.wiring.small_runs import SmallRuns, describe_byol
 
+pytestmark = pytest.mark.slow
 # With 256 images, a ResNet-50 fits on the large GPU, and on the small one only with activation checkpointing.
 IMAGES_PER_GPU = 256
 SMALL_GPU_GB, LARGE_GPU_GB = 24, 80
@@ -155,7 +156,6 @@ def describe_node(gpus: int, memory_gb: float) -> dict[str, float]:
     return {"CPU": 6 * gpus, "GPU": gpus, "gpu_memory_gb": memory_gb}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "recomputes"),
     [
@@ -191,7 +191,6 @@ def test_a_run_on_four_gpus(nodes: list[dict[str, float]], recomputes: bool, mon
         assert not worker.has_rivals
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("memory_gb", "recomputes"), [(SMALL_GPU_GB, True), (LARGE_GPU_GB, False)])
 def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_THREADS", "5")
@@ -211,7 +210,6 @@ def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest
         assert worker.compiles is True
 
 
-@pytest.mark.slow
 def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
     monkeypatch.setattr("harness.planning.gpus.COMPILED_FROM_MINUTES", 0.5)  # between the probe and the pretraining
@@ -227,7 +225,6 @@ def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatc
         assert worker.gpu_share == 0.5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("debug", [False, True])
 def test_long_work_without_a_compiler_starts_only_if_the_user_accepts_eager_mode(
     debug: bool, monkeypatch: pytest.MonkeyPatch
@@ -289,7 +286,6 @@ def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pyt
     assert worker.recomputes is recomputes
 
 
-@pytest.mark.slow
 def test_a_worker_recomputes_activations_if_told_and_gets_the_same_weights(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -313,7 +309,6 @@ def test_a_worker_recomputes_activations_if_told_and_gets_the_same_weights(
     torch.testing.assert_close(weights[True], weights[False], rtol=1e-7, atol=1e-9)
 
 
-@pytest.mark.slow
 def test_a_worker_trains_with_its_threads_in_the_precision_of_its_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,7 @@ def find_pretraining(command: str) -> PretrainSpec:
     return spec
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("short", "full"),
     [
@@ -96,6 +97,7 @@ def test_a_short_command_has_the_run_keys_of_the_full_one(short: str, full: str)
     assert list_keys(select(short)) == list_keys(select(full)) != list_keys(select(BYOL))
 
 
+@pytest.mark.slow
 def test_python_and_experiment_files_accept_the_same_names() -> None:
     expected = list_keys(select(f"{BYOL} --set schedule.epochs=3 --grid objective.tau_base=0.5,0.9"))
     assert list_keys(Study("byol", set={"epochs": 3}, grid={"tau": [0.5, 0.9]})) == expected
@@ -110,6 +112,7 @@ def test_a_recipe_can_name_the_method_that_it_changes(key: str) -> None:
     assert list_keys(select("mine.yaml")) == list_keys(select("simclr_r50_300ep --set schedule.epochs=3"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "command", "full"),
     [
@@ -182,6 +185,7 @@ def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None
     assert (views.first.hue, views.second.hue, views.further["local"].hue) == (0.3, 0.05, 0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "names"),
     [
@@ -230,6 +234,7 @@ def test_an_unknown_option_is_not_blamed_on_set(command: str, capsys: pytest.Cap
     assert "--set" not in error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("short", "full"),
     [("table5b --seeds 1", "run table5b --seeds 1"), ("5b", "run 5b"), ("sweep epochs=3", "sweep byol epochs=3")],
@@ -252,6 +257,7 @@ def test_a_label_can_use_the_short_name_of_a_varied_setting() -> None:
     assert harness.experiment(sweep, labels={"tau": "Decay"}).display.labels == {"objective.tau_base": "Decay"}
 
 
+@pytest.mark.slow
 def test_no_option_shadows_a_pretraining_setting() -> None:
     """Check that `--NAME VALUE` reaches every setting, except those whose names the command itself uses."""
     words = {name.rpartition(".")[2] for name in list_pretraining_names()}

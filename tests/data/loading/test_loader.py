@@ -93,6 +93,7 @@ def joined(batches: list[Batch]) -> torch.Tensor:
     return torch.cat([batch.pixels for batch in batches])
 
 
+@pytest.mark.slow
 def test_which_back_end_is_used(loader: Loader, photos: Path, digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check which loaders use FFCV, because the other tests compare loading with and without FFCV."""
     assert type(loader._reader).__name__ == "FfcvReader"

@@ -501,6 +501,7 @@ def test_only_newly_prepared_images_are_progress_of_a_slurm_job(
     assert not progress_file.exists()
 
 
+@pytest.mark.slow
 def test_a_read_error_keeps_an_interrupted_preparation(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

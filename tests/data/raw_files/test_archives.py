@@ -19,6 +19,7 @@ from harness.data.raw_files import archives
 from harness.data.raw_files.archives import find_or_unpack
 from tests.support.messages import mentions, raises_naming
 
+pytestmark = pytest.mark.slow
 WHERE = "the owner's page"
 NOISE = np.random.default_rng(0).integers(0, 256, 5000, dtype=np.uint8).tobytes()
 CONTENT = {"set/a/one.jpg": NOISE, "set/a/two.jpg": NOISE[:700], "set/list.txt": b"one\n"}
@@ -91,7 +92,6 @@ def test_a_missing_dataset_is_named(tmp_path: Path) -> None:
         find_or_unpack(tmp_path / "nowhere", "set", "set.tar", WHERE)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.zip"])
 def test_truncated_archives_are_refused(name: str, tmp_path: Path) -> None:
     """Check that every truncated archive is refused; Python's tarfile accepts some truncated archives."""

@@ -86,6 +86,7 @@ def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, run_context: 
     assert list(folder.iterdir()) == [other]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("knn_first", soak_except([False, True], False))
 def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, run_context: RunContext) -> None:
     fits = logistic()

@@ -28,6 +28,7 @@ from tests.support.curves import read_curve
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.logistic_evaluations import logistic_spec
 
+pytestmark = pytest.mark.slow
 Tiny = tuple[PretrainSpec, LinearSpec]
 UNTRAINED = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 
@@ -87,7 +88,6 @@ def test_a_divergence_on_a_healthy_gpu_is_final(short: PretrainSpec, runs: RunsF
     assert execute_run(key, run_context) == record
 
 
-@pytest.mark.slow
 def test_probes_that_train_together_all_start_again(
     tiny_specs: Tiny, runs: RunsFolder, run_context: RunContext
 ) -> None:
@@ -100,7 +100,6 @@ def test_probes_that_train_together_all_start_again(
     assert [runs.read(key).state for key in (first, second)] == ["done", "done"]
 
 
-@pytest.mark.slow
 def test_no_run_uses_cached_features_that_are_not_finite(runs: RunsFolder, run_context: RunContext) -> None:
     """Another run may read the cache before the run on the faulty GPU has reached its self-test."""
     encoder = write_spec(runs, UNTRAINED)
@@ -119,7 +118,6 @@ def train_with_faulty_second_rank(rank: int, key: str, run_context: RunContext) 
     return raised.value.ranks
 
 
-@pytest.mark.slow
 def test_every_rank_names_the_rank_whose_gpu_is_faulty(
     short: PretrainSpec, runs: RunsFolder, run_context: RunContext
 ) -> None:

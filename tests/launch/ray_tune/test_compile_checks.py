@@ -62,7 +62,6 @@ def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
     assert said[-1] == "a note"
 
 
-@pytest.mark.slow
 @pytest.mark.ray
 def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
     run_context: RunContext, runs: RunsFolder, tmp_path: Path
@@ -88,7 +87,6 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
     assert log.read_text().count("Fatal Python error") == 1, "Ray must not repeat the check"
 
 
-@pytest.mark.slow
 @pytest.mark.ray
 def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
     run_context: RunContext, runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -221,7 +221,6 @@ class FailingTrials:
             searcher.on_trial_complete(trial_id, error=fails)
 
 
-@pytest.mark.slow
 def test_a_fault_that_reaches_every_node_stops_the_command_with_one_error(fake: FakeCluster) -> None:
     trials = FailingTrials(fake, faulty=8)
     with raises_naming(ConfigError, "(9, 1, 0)", "LD_LIBRARY_PATH"):
@@ -229,7 +228,6 @@ def test_a_fault_that_reaches_every_node_stops_the_command_with_one_error(fake: 
     assert trials.attempts <= 8 + 2, "one for each node, and the retries of the first two runs"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "done"),
     [
@@ -242,7 +240,6 @@ def test_other_faults_do_not_stop_the_command(fake: FakeCluster, fault: dict[str
     assert list(FailingTrials(fake, **fault).run().statuses.values()).count("done") == done
 
 
-@pytest.mark.slow
 def test_a_job_of_an_array_moves_if_its_node_fails_the_second_check(
     fake: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

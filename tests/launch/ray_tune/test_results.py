@@ -89,7 +89,6 @@ def test_tensorboard_shows_swept_lists_and_none(tmp_path: Path) -> None:
     assert shown[TAU].number_value == 0.5
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("outside_checkout")
 def test_the_loggers_do_not_import_torch_in_the_driver_or_prevent_its_import() -> None:
     script = """
@@ -122,7 +121,6 @@ def test_jobs_that_start_together_get_different_folders(monkeypatch: pytest.Monk
 
 
 @pytest.mark.ray
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("outside_checkout")
 def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_cannot_win(

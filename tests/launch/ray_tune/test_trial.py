@@ -60,7 +60,6 @@ def config(runs: RunsFolder, tiny_specs: tuple[PretrainSpec, LinearSpec]) -> dic
     return config | {"resources": resources, "companions": []}
 
 
-@pytest.mark.slow
 def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     config: dict[str, Any], setup: TrialSetup, reports: Reports, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -226,7 +226,6 @@ def test_a_frozen_process_can_be_killed() -> None:
 
 
 @pytest.mark.ray
-@pytest.mark.slow
 def test_ray_ends_a_frozen_process_on_its_node() -> None:
     with connect_to_ray(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)

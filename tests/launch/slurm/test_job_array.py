@@ -236,7 +236,6 @@ def simulate(join: Joining, one_node_job: Path, monkeypatch: pytest.MonkeyPatch)
     return run
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("starts", [[0.0] * 16, [float(hour) for hour in range(16)]], ids=["together", "one by one"])
 def test_16_small_jobs_cost_at_most_5_percent_more_than_a_large_job(simulate: Simulating, starts: list[float]) -> None:
     array = simulate(starts)
@@ -247,7 +246,6 @@ def test_16_small_jobs_cost_at_most_5_percent_more_than_a_large_job(simulate: Si
     assert list(last.ended.values()) == ["done"] * 48, "the last job writes the whole table"
 
 
-@pytest.mark.slow
 def test_a_job_on_a_faulty_node_moves_instead_of_failing_every_run(simulate: Simulating) -> None:
     array = simulate([0.0] * 8, lambda _, node: node == 0)
     (faulty,) = (job.queue for job in array.ended if job.node == 0)
@@ -256,7 +254,6 @@ def test_a_job_on_a_faulty_node_moves_instead_of_failing_every_run(simulate: Sim
     assert array.compare_with_one_job() <= 1.05
 
 
-@pytest.mark.slow
 def test_a_broken_method_moves_no_job(simulate: Simulating) -> None:
     array = simulate([0.0] * 8, lambda run, _: run.cells[0] == "table5b:simclr")
     assert (len(array.ended), array.count_done()) == (8, 42)

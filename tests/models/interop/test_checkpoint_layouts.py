@@ -30,6 +30,7 @@ from harness.planning.site import Site
 from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except
 
+pytestmark = pytest.mark.slow
 IMAGES = torch.randn(2, 3, 32, 32, generator=torch.Generator().manual_seed(0))
 Check = Callable[..., str]
 
@@ -150,7 +151,6 @@ LAYOUTS: dict[str, tuple[str, Callable[[nn.Module, nn.Module], Any], str]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("project", soak_except(LAYOUTS, "lightly's examples", "solo-learn", "MoCo v1 and v2", "VISSL"))
 def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) -> None:
     """Check checkpoints built to each project's layout; MoCo's has the format before torch 1.6, like its release."""
@@ -161,7 +161,6 @@ def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) 
     assert mentions(check(path, resnet(0)), part)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("block", soak_except([BasicBlock, Bottleneck], BasicBlock))
 def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
     """Check solo-learn's stem with padding 2 and the usual one with padding 1, whose shapes are the same (built)."""
@@ -193,7 +192,6 @@ def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
             find_encoder(dino(teacher, student), part)
 
 
-@pytest.mark.slow
 def test_the_heads_of_a_vit(check: Check, tmp_path: Path) -> None:
     network = vit(0, 384, 12)
     moco = beside("module.base_encoder.", "module.momentum_encoder.", "module.base_encoder.head.")(network, network)
@@ -268,7 +266,6 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
     assert not mentions(raised.value, "w12")
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 def test_checkpoints_of_the_real_lightly_and_lightning(
     check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

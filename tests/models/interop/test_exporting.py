@@ -30,6 +30,7 @@ from tests.support import GOLDEN_FOLDER
 from tests.support.messages import raises_naming
 from tests.support.tiers import soak_except
 
+pytestmark = pytest.mark.slow
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -38,7 +39,6 @@ def silent(_: str) -> None:
     """Accept a message without printing it."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("form", soak_except(["torchvision", "timm"], "torchvision"))
 def test_an_export_loads_into_torchvision(
     form: str, import_file: Callable[..., tuple[str, list[str]]], export_to_file: Callable[..., Path], tmp_path: Path

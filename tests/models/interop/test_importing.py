@@ -40,6 +40,7 @@ from tests.support.memory_store import MemoryStore
 from tests.support.messages import mentions, raises_naming
 from tests.support.table_notes import note_lines
 
+pytestmark = pytest.mark.slow
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -76,7 +77,6 @@ def test_an_import_without_a_checkout(site: Site, tmp_path: Path, monkeypatch: p
     assert read_experiment_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
 
 
-@pytest.mark.slow
 def test_the_key_depends_on_the_tensors_only(import_file: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
     """Check that equal weights from different files give the same run, and that one changed weight gives another."""
     state = torchvision.models.resnet18().state_dict()
@@ -91,7 +91,6 @@ def test_the_key_depends_on_the_tensors_only(import_file: Callable[..., tuple[st
     assert import_file(tmp_path / "a.pth", "other")[0] != first
 
 
-@pytest.mark.slow
 def test_an_imported_encoder_is_evaluated_like_ours(
     runs: RunsFolder,
     run_context: RunContext,

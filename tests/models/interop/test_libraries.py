@@ -41,6 +41,7 @@ from tests.support.foreign_encoders import (
 )
 from tests.support.messages import mentions, raises_naming
 
+pytestmark = pytest.mark.slow
 Import = Callable[..., tuple[str, list[str]]]
 FOLDER = Path("model")
 
@@ -87,7 +88,6 @@ def test_features_are_timms(family: str, site: Site, import_file: Import) -> Non
     assert isinstance(load_encoder(site.runs, key), ResNet) == (family == "resnet")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "theirs"),
     [
@@ -323,7 +323,6 @@ def test_settings_that_would_load_something_are_refused(
     assert_refused(site, import_file, FOLDER, name)
 
 
-@pytest.mark.slow
 def test_transformers_cannot_reach_the_hub(site: Site, import_file: Import, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a model that fetches something while it is built, by a setting that no list of ours knows."""
     model = write_transformers_folder(FOLDER, "dinov2")
@@ -339,7 +338,6 @@ def test_a_resnet_with_finite_weights_may_still_return_nan(site: Site, import_fi
     assert_refused(site, import_file, Path("last.pth"), "NaN")
 
 
-@pytest.mark.slow
 def test_transformers_never_fills_in_random_weights(site: Site, import_file: Import) -> None:
     """Check a model that lacks a tensor, which transformers itself would only warn of, and a model for text."""
     write_transformers_folder(FOLDER, "dinov2")

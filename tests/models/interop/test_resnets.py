@@ -49,6 +49,7 @@ def changed(name: str, tensor: Tensor | None) -> dict[str, Tensor]:
     return tensors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "tensor", "named"),
     [
@@ -72,6 +73,7 @@ def test_a_fifth_stage_is_refused() -> None:
         match_resnet(changed("layer5.0.conv1.weight", torch.zeros(64, 3, 3, 3)))
 
 
+@pytest.mark.slow
 def test_wide_and_grouped_resnets_are_refused() -> None:
     for name, tensor in (("wide_resnet50_2", "layer1.0.conv3.weight"), ("resnext50_32x4d", "layer1.0.conv2.weight")):
         with torch.device("meta"):

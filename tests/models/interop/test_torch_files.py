@@ -24,8 +24,9 @@ from harness.models.interop.resnets import TORCH_CONVENTIONS, build_imported_enc
 from harness.models.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
 from tests.support.messages import mentions, raises_naming
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize(
     ("encoder", "form"),
     [("resnet18", "safetensors"), ("resnet18", "pth"), pytest.param("resnet50", "pth", marks=pytest.mark.soak)],

@@ -25,6 +25,7 @@ from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
 from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except
 
+pytestmark = pytest.mark.slow
 Build = Callable[..., Table]
 POINT = 2**16  # in the unit of pdflatex's positions
 TEXT_LEFT = 134.27  # in points, for the class `article`

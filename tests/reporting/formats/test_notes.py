@@ -20,6 +20,7 @@ from tests.support.memory_store import MemoryStore, make_record
 from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
 
+pytestmark = pytest.mark.slow
 Build = Callable[..., Table]
 
 

@@ -19,7 +19,7 @@ from tests.support import GOLDEN_FOLDER
 from tests.support.messages import raises_naming
 from tests.support.sweeps import declare, expand_named, finish
 
-pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")]
 NORM = "pretrain.gradient_norm"
 STEPS = "pretrain.updates"
 SWEEP = "recipe: byol_r50_300ep\ngrid: {tau: [0.9, 0.99]}\nseeds: 1\n"

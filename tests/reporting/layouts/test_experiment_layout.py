@@ -172,6 +172,7 @@ def test_recipes_of_one_method_are_named_by_what_differs() -> None:
     assert mentions(names["byol_r50_1000ep"], "BYOL", "epochs", 80)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("grid", "is_noted"), [("evaluate.epochs=3,5", True), ("schedule.epochs=3,5", False)])
 def test_a_table_says_if_the_untrained_encoder_is_left_out_of_a_probe_sweep(grid: str, is_noted: bool) -> None:
     declare([*SWEEP, "--grid", grid])
@@ -184,6 +185,7 @@ def test_a_label_reaches_a_built_in_method() -> None:
     assert table_spec.row_names["simclr"] == "Theirs"
 
 
+@pytest.mark.slow
 def test_progress_lines_name_rows() -> None:
     declare([*SWEEP, *TAU, "--method", "simclr_r50_300ep"])
     runs = [run for run in Study("mine").plan().todo if run.spec.is_pretraining]
@@ -391,6 +393,7 @@ def test_methods_that_are_trained_for_different_times_say_so() -> None:
     assert mentions(names["simclr_r50_1000ep"], "SimCLR", "epochs", 80)
 
 
+@pytest.mark.slow
 def test_the_notes_below_a_sweep_use_its_labels() -> None:
     declare([*SWEEP, *TAU, "--method", "simclr", "--label", "tau=Decay", "--label", "simclr=Theirs"])
     assert any(mentions(line, "Decay", "Theirs") for line in legend_lines(build_only_table(Study("mine"))))

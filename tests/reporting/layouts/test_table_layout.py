@@ -103,6 +103,7 @@ SIMCLR_ROW = "  - {cell: simclr, label: SimCLR, predictor: false, target: false,
 LAST_ROW = '  - {cells: "{group}_64"'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "old", "new", "line", "names"),
     [
@@ -149,6 +150,7 @@ def test_a_mistake_in_a_layout_is_refused_with_its_line(
         read_table_layout(table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_every_cell_has_its_own_name(table: str) -> None:
     names = read_table_layout(table).cell_names().values()
@@ -164,6 +166,7 @@ def test_a_cell_is_named_by_its_unique_label_or_else_by_all() -> None:
     assert batches.short_names(["byol_256", "simclr_64", "byol_64"]) == ["batch size 256, BYOL", "batch size 64"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_no_table_has_the_same_label_for_different_rows(table: str) -> None:
     """A variant's name may repeat only beside different numbers, such as the values of λ in Table 21."""

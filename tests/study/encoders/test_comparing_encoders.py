@@ -34,7 +34,6 @@ from tests.support.sweeps import declare, saved_file, without_hashes
 pytestmark = pytest.mark.usefixtures("without_mlflow")
 
 
-@pytest.mark.slow
 def test_imported_encoders_are_compared(
     own_checkout: Path, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -61,7 +60,6 @@ def test_imported_encoders_are_compared(
     assert [f"5{score}.0" in said for score in range(4)] == [True] * 4
 
 
-@pytest.mark.slow
 def test_released_encoders_are_shown_with_their_published_results(
     own_checkout: Path, data: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,7 +136,6 @@ def test_names_and_lists_of_files_stay_short() -> None:
     assert report.lines == [f"written: out/{name}.{{numbers.tex,csv}}, out/index.html"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write_folder", "family", "evaluations"),
     [

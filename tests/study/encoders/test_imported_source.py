@@ -169,7 +169,6 @@ def test_byol_can_be_subclassed() -> None:
     check_method(custom_method_spec(MINE), MINE, read_site().runs, pytest.fail)
 
 
-@pytest.mark.slow
 def test_a_run_records_every_version_of_its_packages(
     runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -182,7 +181,6 @@ def test_a_run_records_every_version_of_its_packages(
         monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"numpy": "99"})
 
 
-@pytest.mark.slow
 def test_features_of_other_versions_are_computed_again(
     run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:

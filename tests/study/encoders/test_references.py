@@ -109,7 +109,6 @@ def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return files
 
 
-@pytest.mark.slow
 def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Path) -> None:
     """Check that the second use needs neither the hub nor torch, and that only the results directory has changed."""
     write_timm_folder(Path("hub/timm/tiny"), "vit")
@@ -190,7 +189,6 @@ def test_two_files_with_one_name_get_a_row_each() -> None:
     assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
 
 
-@pytest.mark.slow
 def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a path means what is there now, and that a name of `--as` keeps its weights with a warning."""
     write_timm_folder(Path("model"), "resnet")
@@ -206,7 +204,6 @@ def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.Capt
     assert mentions(capsys.readouterr().err, "model", "imported/mine")
 
 
-@pytest.mark.slow
 def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that neither new files nor `--as` change what a saved sweep means, and that the name hides no folder."""
     write_timm_folder(Path("model"), "resnet")
@@ -222,7 +219,6 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert [cell_seed.encoder_key for cell_seed in expand_table("saved", "laptop").cell_seeds] == [old.key]
 
 
-@pytest.mark.slow
 def test_the_file_of_a_sweep_and_export_take_words() -> None:
     """Check a path that is relative to the sweep's file, with its label, and the export of the same folder."""
     model = write_timm_folder(Path("study/model"), "resnet")
@@ -236,7 +232,6 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
     assert torch.equal(load_file("out.safetensors")["conv1.weight"], model.state_dict()["conv1.weight"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("norm", soak_except(["batch", "group"], "group"))
 def test_a_cell_and_a_sweep_of_ours_can_be_imported(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""

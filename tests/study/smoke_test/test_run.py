@@ -29,7 +29,6 @@ def diverge(plan: Plan, site: Site, *_: object) -> Outcome:
     return Outcome(statuses, {}, ClusterGpus(0))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_a_run_that_diverges_within_a_few_steps_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "harness.launch.ray_tune.sweep", SimpleNamespace(execute_plan=diverge))

@@ -16,7 +16,6 @@ from harness.study.smoke_test.shorten import shorten_for_smoke_test
 from tests.support.tiers import soak_except
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 @pytest.mark.parametrize("table", soak_except(table_ids(), "2a", "4a", "4b", "5b", "13", "extras"))
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:

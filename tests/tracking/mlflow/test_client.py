@@ -39,6 +39,7 @@ from tests.support.sweeps import declare, finish
 from tests.support.tiers import soak_except
 from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID, TOP1, VALID_TOP1, write_run, write_sweep
 
+pytestmark = pytest.mark.slow
 SYNC = ["mlflow", "sync"]
 IS_FILES_ROW = f"attributes.run_name = '{FILES_ROW}'"
 REPORT_EVERY = 6_206  # steps, in 1000 epochs on ImageNet
@@ -91,7 +92,6 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
 
 
-@pytest.mark.slow
 def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,7 +120,6 @@ def test_a_row_has_its_datasets_commit_user_config_and_encoder_but_no_weights(
     assert config["evaluation"]["epochs"] == cell_seed.evaluation.epochs
 
 
-@pytest.mark.slow
 def test_a_healthy_row_has_no_empty_tag_even_if_its_run_has_failed_before(site: Site) -> None:
     (cell_seed,) = write_sweep((0.1,), finished=False).cell_seeds
     write_run(site.runs, cell_seed.encoder, "failed", error="out of memory")
@@ -137,7 +136,6 @@ def test_a_healthy_row_has_no_empty_tag_even_if_its_run_has_failed_before(site: 
     assert all(healthy.data.tags.values())
 
 
-@pytest.mark.slow
 def test_results_arrive_although_no_artifact_can_be_stored(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write_sweep()
     (site.home / ARTIFACTS_FOLDER).write_text("a file in place of the folder")
@@ -149,7 +147,6 @@ def test_results_arrive_although_no_artifact_can_be_stored(site: Site, capsys: p
     assert len(list(site.home.glob(f"{ARTIFACTS_FOLDER}/*/artifacts/config.yaml"))) == 2
 
 
-@pytest.mark.slow
 def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no_result(site: Site) -> None:
     name = "system/gpu_0_utilization_percentage"
     (cell_seed,) = write_sweep((0.1,)).cell_seeds
@@ -167,7 +164,6 @@ def test_system_metrics_arrive_once_and_in_order_and_a_damaged_log_holds_back_no
     assert read_history(site, name) == [(10, 90.0), (20, 95.0), (30, 40.0)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "cell", "label"),
     [("mine", "tau_base0.9", "0.9"), pytest.param("table5b", "simclr", "SimCLR", marks=pytest.mark.soak)],
@@ -217,7 +213,6 @@ def read_history(site: Site, metric: str) -> list[tuple[int, float]]:
     return sorted((point.step, point.value) for point in history)
 
 
-@pytest.mark.slow
 def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_at_the_end(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -247,7 +242,6 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
     assert read_history(site, "pretrain.loss") == live
 
 
-@pytest.mark.slow
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
     cell_seeds = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).cell_seeds
@@ -259,7 +253,6 @@ def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
 
 
-@pytest.mark.slow
 def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -289,7 +282,6 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     assert (site.home / "experiments/rates/laptop-from-mlflow/supporting/rates.details.csv").read_text() == recorded
 
 
-@pytest.mark.slow
 def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
@@ -308,7 +300,6 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     assert alone["value"].dropna().tolist() == [10.0, 20.0, 30.0]
 
 
-@pytest.mark.slow
 def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_steps(site: Site) -> None:
     first, _ = write_sweep(finished=False).cell_seeds
     run_ids = []
@@ -330,7 +321,6 @@ def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_steps(site: Site) ->
     assert run_ids[0] == run_ids[1] == run_ids[2]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("calls", soak_except(range(4), 1))
 def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     site: Site, calls: int, monkeypatch: pytest.MonkeyPatch
@@ -354,7 +344,6 @@ def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     assert [row.data.tags["state"] for row in find_runs(site)] == ["pending", "pending"]
 
 
-@pytest.mark.slow
 def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
     table_spec = write_sweep((0.1,), finished=False)
     (cell_seed,) = table_spec.cell_seeds
@@ -367,7 +356,6 @@ def test_a_command_with_older_records_hides_no_newer_row(site: Site) -> None:
     assert len(MlflowClient(site.tracking_uri).search_runs([find_runs(site)[0].info.experiment_id])) == 2
 
 
-@pytest.mark.slow
 def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     first, second = write_sweep().cell_seeds
     assert main(SYNC) == 0
@@ -380,7 +368,6 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
     assert second.encoder_key in warnings
 
 
-@pytest.mark.slow
 def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -402,7 +389,6 @@ def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
     assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0]
 
 
-@pytest.mark.slow
 def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
@@ -415,7 +401,6 @@ def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureF
     assert [warnings.count(row.info.run_name) for row in (first, second, third)] == [1, 1, 0]
 
 
-@pytest.mark.slow
 def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -449,7 +434,6 @@ def test_a_report_without_runs_creates_no_database(site: Site) -> None:
     assert not (site.home / "mlflow.db").exists()
 
 
-@pytest.mark.slow
 def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     table_spec = write_sweep()
     assert main(SYNC) == 0
@@ -461,7 +445,6 @@ def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytes
     assert refused.value.__cause__ is None, "MLflow has not even tried"
 
 
-@pytest.mark.slow
 def test_a_full_disk_leaves_no_half_made_database(tmp_path: Path) -> None:
     for small in mount_small_disk(tmp_path / "small", megabytes=4):
         (small / "filler").write_bytes(bytes((4096 - 250) * 1024))
@@ -470,7 +453,6 @@ def test_a_full_disk_leaves_no_half_made_database(tmp_path: Path) -> None:
         assert [path.name for path in small.iterdir()] == ["filler"]
 
 
-@pytest.mark.slow
 def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -490,7 +472,6 @@ def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     assert_each_point_once(site)
 
 
-@pytest.mark.slow
 def test_a_widely_shared_run_sends_its_progress_less_often_and_a_new_state_at_once(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -509,7 +490,6 @@ def test_a_widely_shared_run_sends_its_progress_less_often_and_a_new_state_at_on
     assert counts == [rows, 0, 0, rows, rows, 0, rows]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("error", "notices"), [(TrackingError("down"), 2), (OSError(errno.ESTALE, "stale"), 1)])
 def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
     site: Site, error: Exception, notices: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -532,7 +512,6 @@ def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
     assert len(capsys.readouterr().err.splitlines()) == notices
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("store", "location"),
     [
@@ -572,7 +551,6 @@ def test_a_store_cannot_choose_where_artifacts_go(
     assert bool(Mlflow(uri, site.home).read_experiments(print)[-1].definition) == (store == "database")
 
 
-@pytest.mark.slow
 def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     first, _ = write_sweep().cell_seeds
     images = "dataset:cifar10:1:official:32:test"
@@ -587,7 +565,6 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
     assert alone.equals(recorded)
 
 
-@pytest.mark.slow
 def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> None:
     for cell_seed in write_sweep(finished=False).cell_seeds:
         write_run(site.runs, cell_seed.encoder, results={"pretrain.top1": 70.0, "pretrain.loss": 0.25})
@@ -596,7 +573,6 @@ def test_a_sweep_sends_no_test_score_of_a_supervised_pretraining(site: Site) -> 
     assert {name for name in sent if name.startswith("final.")} == {"final.loss"}
 
 
-@pytest.mark.slow
 def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     table_spec = expand_experiment(find_experiment("9"), "laptop").with_cells(["supervised_50x1"])
     add_to_index(site.home, table_spec)
@@ -651,7 +627,6 @@ def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monk
     assert answered == [True], "the second row is left to the report"
 
 
-@pytest.mark.slow
 def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     refused, renamed, _ = write_sweep((0.1, 0.2, 0.3)).cell_seeds
     site.runs.metric_log(refused.encoder_key).append(4, {"pretrain.a//b": 1.0})
@@ -665,7 +640,6 @@ def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, caps
     assert refused.cell in notice
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("tabulate", [harness.results, harness.curves])
 def test_a_frame_warns_of_changed_code(
     tabulate: Callable[[str], object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
