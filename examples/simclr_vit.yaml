@@ -4,4 +4,4 @@ extends: simclr_r50_300ep
 model:
   encoder: timm/vit_tiny_patch16_224
   arguments: {patch_size: 4, embed_dim: 64, depth: 2, num_heads: 4}
-optimizer: {name: adamw, base_lr: 1.86e-3, weight_decay: 0.05}   # for the 405 steps of the laptop profile
+optimizer: {name: adamw, base_lr: 1.86e-3, weight_decay: 0.05}   # for the few hundred steps of the laptop profile
