@@ -163,7 +163,6 @@ def styles(monkeypatch: pytest.MonkeyPatch) -> set[ViewStyle]:
     return seen
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("recipe", "score"), [("supervised_r50", "pretrain.top1"), ("byol_r50_300ep", ONLINE_TOP1)])
 def test_the_classifier_of_a_pretraining_run_is_tested_in_its_style(
     recipe: str, score: str, styles: set[ViewStyle], runs: RunsFolder, run_context: RunContext

@@ -142,6 +142,7 @@ def test_each_method_has_its_own_winner(
     }
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_only_a_search_that_leaves_out_trials_waits_with_its_final_table() -> None:
     command = ["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.4", "--seeds", "1"]
@@ -152,6 +153,7 @@ def test_only_a_search_that_leaves_out_trials_waits_with_its_final_table() -> No
     assert list(tested["value"]) == [30]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     baseline = f"{SIMCLR}-base_lr0.1"
@@ -160,6 +162,7 @@ def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
+@pytest.mark.slow
 def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: dict[str, Any]) -> None:
     trained: list[tuple[str, float]] = []
 
@@ -200,6 +203,7 @@ def test_best_trials_use_the_seeds_after_the_search_seeds() -> None:
     assert list_trainings("a.best", BYOL) == [(0.1, 101)]
 
 
+@pytest.mark.slow
 def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) -> None:
     scorers[SIMCLR] = lambda _rate: None
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2"]) == 0
@@ -207,6 +211,7 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
     assert (states[BYOL], states[SIMCLR]) == ({"done"}, {"diverged"})
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("executed")
 def test_the_legend_counts_the_trials_that_were_made() -> None:
     """Check a method that lacks the searched setting."""
@@ -214,12 +219,14 @@ def test_the_legend_counts_the_trials_that_were_made() -> None:
     assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "1"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("executed")
 def test_the_best_combination_keeps_the_label_of_its_method() -> None:
     Study(method="simclr", labels={"simclr": "Theirs"}, over={"optimizer.base_lr": [0.1, 0.2]}, name="mine").run()
     assert recall_experiment("mine.best", "laptop").display.labels == {"simclr": "Theirs"}
 
 
+@pytest.mark.slow
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     """Check a method on which the searched setting has no effect."""
     study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr")
@@ -229,6 +236,7 @@ def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 
 
+@pytest.mark.slow
 def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int]]) -> None:
     """Check that a search varies a parameter of a method's class, and that its best run keeps the method's recipe."""
     options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
@@ -241,6 +249,7 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     assert {spec.optimizer.name for spec in specs} == {"sgd"}
 
 
+@pytest.mark.slow
 def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[str, int]]) -> None:
     assert main(["search", "byol_r50_300ep", "--seeds", "1", *OVER[:2], "--trials", "3"]) == 0
     (name,) = saved_names()
@@ -250,6 +259,7 @@ def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[
     assert winner.pretraining.optimizer.base_lr >= 1
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("executed")
 def test_a_search_saves_one_experiment_and_returns_both_tables() -> None:
     found = harness.search("byol_r50_300ep", {"optimizer.base_lr": "log:0.1:1"}, trials=2, name="mine")
@@ -258,6 +268,7 @@ def test_a_search_saves_one_experiment_and_returns_both_tables() -> None:
     assert main(["sweep", "simclr", "--name", "mine.best"]) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "names"),
     [
@@ -283,6 +294,7 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
     assert sorted(path.name for path in (tmp_path / "experiments").glob("[!.]*")) == ["known", "listed"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
