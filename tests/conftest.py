@@ -363,14 +363,17 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
 
 
 @pytest.fixture
-def outside_checkout(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+def outside_checkout(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Path]:
     """Let commands run in an empty folder, which is also HARNESS_HOME, with a checkout in another folder."""
     root = tmp_path_factory.mktemp("checkout")
     copy_declarations(root)
     monkeypatch.setenv("HARNESS_ROOT", str(root))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
-    return tmp_path
+    yield tmp_path
+    shutil.rmtree(root)
 
 
 @pytest.fixture
