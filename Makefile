@@ -8,7 +8,8 @@ ROWS = $(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),-
   $(if $(and $(LABEL),$(ENCODER)$(METHOD)$(call from_command_line,LABEL)),--label '$(subst ','\'',$(LABEL))')
 STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(DIFFERENCES),--$(if $(filter 0,$(DIFFERENCES)),no-)differences) \
   $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
-OPTIONS = $(if $(PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') \
+# PROFILE in the environment reaches the harness by itself, as a default.
+OPTIONS = $(if $(call from_command_line,PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') \
   $(ROWS) $(STATISTICS) $(if $(CELL),--cell '$(CELL)')
 REPORTING = $(OPTIONS) $(if $(FROM),--from '$(FROM)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
@@ -99,11 +100,11 @@ smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) 
 accept accept-cifar10: export PROFILE = imagenet
 
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
-	@$(HARNESS) run experiments/accept_cifar10.yaml --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
+	@$(HARNESS) run experiments/accept_cifar10.yaml --replace --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 
 # Read PROFILE only from the command line: a PROFILE in the environment is meant for the tables.
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
+	@$(HARNESS) run experiments/accept.yaml --replace --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
 
 plan: $(call needs) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
@@ -218,9 +219,9 @@ bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
-	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* supporting/table5b.* figurecollapse.svg figurecollapse.csv) docs/results
-	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --test chosen --profile cpu-evening --from docs/results/cpu-evening.json.gz
-	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
+	@cp $(addprefix tables/built/cpu-evening-1seed-from-cpu-evening/,table5b.* supporting/table5b.* figurecollapse.svg figurecollapse.csv) docs/results
+	@$(HARNESS) report length --test chosen --from docs/results/cpu-evening.json.gz
+	@cp tables/built/cpu-evening-from-cpu-evening/length.svg docs/results
 	@.venv/bin/python -m tools.site.picture
 	@.venv/bin/python -m tools.site.typeset
 	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date makes the PDF reproducible

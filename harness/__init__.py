@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from harness.api import curves, evaluate, experiment, load_encoder, load_method, results, search, sweep
     from harness.config.experiment.definition import Experiment
     from harness.core.errors import ConfigError
-    from harness.study.study import RunsFailedError, Study
+    from harness.study.stages import RunsFailedError
+    from harness.study.study import Study
 else:
 
     def __getattr__(name: str) -> object:

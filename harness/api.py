@@ -13,7 +13,7 @@ import pandas as pd
 
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
-from harness.config.find_files import DEFAULT_PROFILE, is_file_name
+from harness.config.find_files import is_file_name
 from harness.config.settings.names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
@@ -24,8 +24,9 @@ from harness.study.encoders.references import (
     load_named_method,
 )
 from harness.study.inputs import Importer, warn_of_changed_experiment
-from harness.study.profiles import find_profile
-from harness.study.study import RunsFailedError, Study
+from harness.study.profiles import choose_profile, find_profile, list_stated_profiles
+from harness.study.stages import RunsFailedError
+from harness.study.study import Study
 from harness.study.targets import Target, parse_input, read_targets
 
 __all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides the functions of this module
@@ -40,17 +41,19 @@ if TYPE_CHECKING:
 def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> Experiment:
     """Load a method, table, recipe, YAML file or saved experiment, and apply the options of `harness run` to it.
 
-    Nothing is saved. Pass the result to `Study`, which validates it for a profile, and plans or runs it.
+    Nothing is saved. Pass the result to `Study`, which names it, validates it for a profile, and plans or runs it.
     """
-    importer = Importer(DEFAULT_PROFILE, print_line, executes=not is_file_name(str(target)))
     targets, changes = parse_input([target] if target else [], options)
-    found, figures, _ = read_targets(targets or [Experiment()], importer)
+    found, figures, _ = read_targets(targets or [Experiment()])
     if len(found) != 1 or figures:
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
-    command = use_full_names(changes, found, {})
-    return modify_experiment(command.sign(found[0]), importer.import_inputs(command.changes))
+    profile = choose_profile(list_stated_profiles(found, changes.get("encoders", ())))
+    importer = Importer(profile, print_line, executes=not is_file_name(str(target)))
+    changes, words = use_full_names(changes, found, {})
+    base = found[0].with_origin(words=found[0].origin.words | words)
+    return modify_experiment(base, importer.import_inputs(changes))
 
 
 def sweep(

@@ -63,7 +63,7 @@ COMMAND_GROUPS = {
         "config": Command("list the settings of a recipe, or of this machine or cluster", "settings byol lr"),
         "mlflow": Command("open the MLflow UI, or sync all runs to MLflow", "ui --port 5001"),
         "accept-code": Command("keep results after a harmless edit to the harness", "table5b --reason 'added LAMB'"),
-        "clean": Command("delete caches, experiments or runs (asks first; also `rm`), or retire runs", "table5b"),
+        "clean": Command("delete caches, experiments or runs (asks first; also `rm`), or retire runs", "mine"),
     },
 }
 COMMANDS = {name: command for group in COMMAND_GROUPS.values() for name, command in group.items()}

@@ -5,9 +5,10 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from typing import Any
 
-from harness.commands.grammar import add_study_arguments, has_target, make_study
+from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, unique_notices
+from harness.study.accepting import accept_changed_runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -26,5 +27,5 @@ def accept_code(reason: str, **arguments: Any) -> int:
     """Accept the present code for the runs of the named experiments."""
     if not has_target(arguments):
         raise ConfigError("name the experiments whose runs the edit does not affect, such as table5b")
-    make_study(arguments, print_line).accept_code(reason)
+    accept_changed_runs(resolve_arguments(arguments, say=print_line), reason, print_line)
     return 0

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from argparse import ArgumentParser, ArgumentTypeError
 
 
 def add_profile(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--profile",
-        default=os.environ.get("PROFILE") or None,
-        help="scale of the experiments; see `harness list profiles` (default: as a saved experiment ran, or laptop)",
+        help="scale of the experiments; see `harness list profiles` (default: the target's, $PROFILE or laptop)",
     )
 
 

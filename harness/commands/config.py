@@ -10,9 +10,10 @@ from operator import attrgetter
 from harness.commands.arguments import add_profile
 from harness.config.expansion.expand import expand_experiment
 from harness.config.experiment.definition import DEFAULT_EVALUATION, Experiment
-from harness.config.find_files import DEFAULT_PROFILE, PAPER_PROFILE
+from harness.config.find_files import PAPER_PROFILE
 from harness.config.find_methods import resolve_short_names
 from harness.config.settings.names import EVALUATION_PREFIX, find_settings
+from harness.config.settings.profile import choose_precision
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -21,6 +22,7 @@ from harness.core.text import mask_address, mask_secrets, print_line, print_noti
 from harness.planning.site import read_site
 from harness.specs.meanings import list_settings
 from harness.study.inputs import Importer
+from harness.study.profiles import choose_profile
 
 LINE_WIDTH = 100
 
@@ -44,7 +46,7 @@ def add_arguments(command_parser: ArgumentParser) -> None:
 
 def settings(recipe: str, word: str | None, evaluate: str, profile: str | None) -> int:
     """Print the name of each setting, its value in the paper and its value with the given profile."""
-    profile = profile or DEFAULT_PROFILE
+    profile = profile or choose_profile({})
     paper = read_settings(recipe, evaluate, PAPER_PROFILE)
     here = read_settings(recipe, evaluate, profile)
     names = list(here)
@@ -69,7 +71,7 @@ def settings(recipe: str, word: str | None, evaluate: str, profile: str | None) 
 def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[str, str]]:
     """Map the name of each setting to its value, in command-line syntax, and its description."""
     named = resolve_short_names({"methods": [recipe], "evaluate": evaluate})
-    experiment = Experiment().extend(named, {"": "RECIPE", "evaluate": "--evaluate"})
+    experiment = Experiment(precision=choose_precision()).extend(named, {"": "RECIPE", "evaluate": "--evaluate"})
     experiment = Importer(profile, print_notice).import_from_recipes(experiment)
     cell_seed = expand_experiment(experiment, profile).cell_seeds[0]
     found = {}

@@ -11,12 +11,13 @@ from rich.console import Console
 from rich.text import Text
 
 from harness.commands.arguments import add_json
-from harness.commands.grammar import add_study_arguments, make_study
+from harness.commands.grammar import add_study_arguments, resolve_arguments
 from harness.commands.output import print_json
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import print_line
 from harness.launch.doctor.check_result import CheckResult
 from harness.launch.doctor.checks import require_answering_storage
+from harness.study.stages import diagnose, read_progress
 
 STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 
@@ -30,9 +31,9 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def doctor(json: bool, **arguments: Any) -> int:
     """Print one line for each result; return 1 if a check fails, else 0."""
-    require_answering_storage()  # creating a Study already reads from storage
+    require_answering_storage()  # resolving the arguments already reads from storage
     results = []
-    for result in make_study(arguments).doctor():
+    for result in diagnose(resolve_arguments(arguments)):
         results.append(result)
         if not json:
             _print_result(result)
@@ -56,5 +57,5 @@ def _print_result(result: CheckResult) -> None:
 def check_job(_job: object, words: list[str], /, **arguments: Any) -> JobCommand:
     """Validate only the command line; the job itself reports all other problems."""
     del arguments["json"]
-    make_study(arguments).status()
+    read_progress(resolve_arguments(arguments))
     return JobCommand(words)

@@ -16,7 +16,8 @@ from harness.config.site_settings import SITE_VARIABLES
 from harness.config.yaml_document import DecimalLoader
 from harness.core.errors import ConfigError
 from harness.core.text import Say, print_notice
-from harness.study.study import Study
+from harness.study.resolve import Trust, resolve
+from harness.study.resolved import ResolvedStudy
 
 TARGETS_HELP = (
     "methods (byol, simclr, raft, dino, or a .py file; several give one table), tables (table5b or 5b; table14 for all "
@@ -94,11 +95,17 @@ def _spell_infinity(value: Any) -> Any:
 
 
 def add_study_arguments(parser: ArgumentParser, *, lists_training: bool = True) -> None:
-    """Add the arguments of `Study`. Without `lists_training`, the options that define runs work, but have no help."""
+    """Add the arguments of `resolve`. Without `lists_training`, the options that define runs work, but have no help."""
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=TARGETS_HELP)
     add_profile(parser)
     add = parser.add_argument
     add("--seeds", type=positive_int, metavar="N", help="number of seeds (in a search: for rerunning the best trials)")
+    add(
+        "--replace",
+        dest="replaces",
+        action="store_true",
+        help="give the name of a saved experiment to this one; if their runs differ, the former gets its default name",
+    )
     _add_training_options(parser, lists_training)
     _add_table_options(parser)
 
@@ -187,9 +194,9 @@ def _add_table_options(parser: ArgumentParser) -> None:
     add("--wide", action=BooleanOptionalAction, help="make the table span both columns of a two-column paper")
 
 
-def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:
-    """Create a Study from parsed arguments. Progress goes to stderr by default, so that JSON output stays valid."""
-    return Study(**{name: value for name, value in arguments.items() if name != "last_row"}, say=say)
+def resolve_arguments(arguments: Mapping[str, Any], trust: Trust = "none", say: Say = print_notice) -> ResolvedStudy:
+    """Resolve parsed arguments. Progress goes to stderr by default, so that JSON output stays valid."""
+    return resolve(**{name: value for name, value in arguments.items() if name != "last_row"}, trust=trust, say=say)
 
 
 def has_target(arguments: Mapping[str, Any]) -> bool:

@@ -65,7 +65,7 @@ def describe_profiles() -> dict[str, str]:
 
 
 def describe_experiments() -> dict[str, str]:
-    """Return the rows, the varied settings, the profiles and the seeds of each saved experiment."""
+    """Return the rows, the varied settings, the seeds and the profile of each saved experiment."""
     lines = {}
     for name in saved_names():
         try:
@@ -75,10 +75,8 @@ def describe_experiments() -> dict[str, str]:
             continue
         rows = [f"table{experiment.table}"] if experiment.table else [cell.id for cell in experiment.cells]
         rows += [*experiment.trained_methods, *experiment.encoders]
-        setups = []
-        for profile, setup in experiment.origin.setups.items():
-            setups.append(f"{pluralize(setup.seed_count, 'seed')} at {profile}")
-        parts = [", ".join(map(short_name, rows)), ", ".join(experiment.varied), ", ".join(setups)]
+        seeds = pluralize(experiment.search.seeds if experiment.search else len(experiment.seeds), "seed")
+        parts = [", ".join(map(short_name, rows)), ", ".join(experiment.varied), seeds, experiment.profile]
         lines[name] = "; ".join(filter(None, parts))
     return lines
 

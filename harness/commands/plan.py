@@ -7,13 +7,14 @@ import os
 import shlex
 from argparse import ArgumentParser
 from collections.abc import Iterator
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Any
 
 from harness.commands.arguments import add_json, positive_int
-from harness.commands.grammar import add_study_arguments, has_target, make_study
+from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
 from harness.commands.output import print_json, print_lines, print_table, text_table
 from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, format_yaml
+from harness.config.experiment.naming import has_default_name
 from harness.config.settings.profile import PRECISION_VARIABLE
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
@@ -22,7 +23,8 @@ from harness.planning.gpus import find_fewest_gpus
 from harness.planning.oversized import OversizedCells
 from harness.planning.plan import Plan, PlannedRun, run_title, total_device_hours
 from harness.planning.simulation import kept_disk_bytes
-from harness.study.study import Study
+from harness.study.resolved import ResolvedStudy
+from harness.study.stages import plan_study, summarize_study
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -53,11 +55,11 @@ def plan(
     **arguments: Any,
 ) -> int:
     """Print the summary and the cost, a breakdown by table if there are several, and any requested details."""
-    study = make_study(arguments)
+    study = resolve_arguments(arguments, "command")
     if yaml:
-        print("---\n".join(format_yaml(_write_as_file(one)) for one in study.experiments), end="")
+        print("---\n".join(format_yaml(_write_as_file(one)) for one in study.experiments.values()), end="")
         return 0
-    estimate = study.plan(gpus=gpus, gpu=gpu)
+    estimate = plan_study(study, gpus=gpus, gpu=gpu)
     command = ""
     if estimate.oversized:
         typed = command_line if has_target(arguments) else f"{command_line} all"  # `run` has no default target
@@ -83,21 +85,19 @@ def write_command_for_rest(command_line: str, oversized: OversizedCells) -> str:
 
 
 def _write_as_file(experiment: Experiment) -> dict[str, Any]:
-    """Return the content of a file that gives the same runs as an experiment and the requested number of seeds."""
+    """Return the content of a file that gives the same runs as an experiment. Only a chosen name is in it."""
     if experiment.is_packaged:
         return {"extends": experiment.name}
-    if search := experiment.search:
-        return replace(experiment, search=replace(search, seeds=experiment.seed_count or search.seeds)).to_dict()
-    content = replace(experiment, seeds=experiment.select_seeds(experiment.seed_count)).to_dict()
-    if experiment.name.endswith(FINAL_SUFFIX):  # a file cannot have this name
+    content = experiment.to_dict()
+    if experiment.name.endswith(FINAL_SUFFIX) or has_default_name(experiment):
         del content["name"]
     return content
 
 
 def print_plan(
-    study: Study, estimate: Estimate, *, runs: bool, details: bool = False, command_for_rest: str = ""
+    study: ResolvedStudy, estimate: Estimate, *, runs: bool, details: bool = False, command_for_rest: str = ""
 ) -> None:
-    print_lines(study.summarize(estimate))
+    print_lines(summarize_study(study, estimate))
     print_lines(str(estimate).splitlines())
     if command_for_rest:
         print_line(f"to run the rest: {command_for_rest}")

@@ -17,8 +17,7 @@ from harness.core.text import print_line
 from harness.planning.site import check_data_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
-from harness.study.inputs import Importer
-from harness.study.targets import resolve_targets
+from harness.study.resolve import resolve
 
 if TYPE_CHECKING:
     from harness.data.preparation.prepare_command import PrepareOptions
@@ -129,11 +128,11 @@ def _list_datasets(
         if options.images or find_dataset(target, read_site().data) or not is_experiment:
             datasets.append(target)
     if tables := [target for target in targets if target not in datasets]:
-        resolved = resolve_targets(tables, {}, Importer(profile, print_line))
+        resolved = resolve(tables, profile=profile, replaces=True, say=print_line)  # a saved name may have any profile
         needed = []
         for table_spec in resolved.requested:
             needed += [spec.data.dataset for spec in table_spec.runs().values()]
-        needed += table10_datasets(resolved.tables, profile).values()
+        needed += table10_datasets(resolved.tables, resolved.profile).values()
         if not needed:
             raise ConfigError(f"no dataset is needed for {', '.join(tables)}")
         datasets += needed

@@ -5,9 +5,12 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from typing import Any
 
-from harness.commands.grammar import add_study_arguments, make_study
+from harness.commands.grammar import add_study_arguments, resolve_arguments
 from harness.commands.output import print_lines
-from harness.core.text import unique_notices
+from harness.core.text import print_line, unique_notices
+from harness.study.names import save_study
+from harness.study.profiles import mention_other_profiles
+from harness.study.stages import report_study
 
 SELECTION_HELP = "Name an experiment, or repeat the options of `harness run` that defined it, such as --grid."
 
@@ -29,8 +32,10 @@ def add_arguments(parser: ArgumentParser) -> None:
 @unique_notices()
 def report(pdf: bool, columns: int, **arguments: Any) -> int:
     """Write and print a report."""
-    study = make_study(arguments)
-    study.save_display()
-    study.mention_other_profiles()
-    print_lines(study.report(pdf=pdf, columns=columns).lines)
+    resolved = resolve_arguments(arguments)
+    if resolved.replaces:
+        save_study(resolved, print_line)
+    if not resolved.source:
+        mention_other_profiles(resolved.table_specs, resolved.site)
+    print_lines(report_study(resolved, pdf=pdf, columns=columns).lines)
     return 0

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 from argparse import ArgumentParser
-from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from harness.commands.grammar import add_study_arguments, has_target, make_study
+from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
 from harness.commands.output import confirm, print_lines
 from harness.commands.plan import print_plan, write_command_for_rest
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
@@ -22,9 +21,11 @@ from harness.core.text import print_line, print_notice, unique_notices
 from harness.launch.slurm.job_array import LeftToPeersError
 from harness.launch.slurm.submit import Job
 from harness.planning.estimate import Estimate
+from harness.study.resolve import Trust
+from harness.study.resolved import ResolvedStudy
 from harness.study.running import announce_changed_runs, retire_changed_runs
 from harness.study.slurm_job import JOBS_FOLDER, open_job, record_submission, write_job
-from harness.study.study import RunsFailedError, Study
+from harness.study.stages import RunsFailedError, check_study, plan_study, record_job, run_study
 from harness.tracking.cleanup import restore_runs
 
 
@@ -66,19 +67,19 @@ def run(
 ) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
     if dry_run := _pop_dry_run(arguments):
-        study = _select_study(command_name, arguments)
-        estimate = study.plan(gpus=dry_run.gpus, gpu=dry_run.gpu)
+        study = _select_study(command_name, arguments, "command")
+        estimate = plan_study(study, gpus=dry_run.gpus, gpu=dry_run.gpu)
         command = write_command_for_rest(command_line, estimate.oversized) if estimate.oversized else ""
         print_plan(study, estimate, runs=dry_run.lists_runs, command_for_rest=command)
         if redo_changed:
             announce_changed_runs(estimate.plan, study.site, print_line)
         return 0
     if frozen_config is None:
-        return _run_study(_select_study(command_name, arguments), command_line, debug, redo_changed, yes)
+        return _run_and_print(_select_study(command_name, arguments, "files"), command_line, debug, redo_changed, yes)
     if any(value for name, value in arguments.items() if name != "profile"):
         raise ConfigError("--frozen-config already has its targets and options", "remove the other arguments")
-    with open_job(frozen_config) as saved:
-        return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), "", debug, redo_changed, yes)
+    with open_job(frozen_config) as study:
+        return _run_and_print(study, "", debug, redo_changed, yes)
 
 
 def _pop_dry_run(arguments: dict[str, Any]) -> DryRun | None:
@@ -94,14 +95,14 @@ def _pop_dry_run(arguments: dict[str, Any]) -> DryRun | None:
     return None
 
 
-def _run_study(study: Study, command_line: str, debug: bool, redo_changed: bool, yes: bool) -> int:
+def _run_and_print(study: ResolvedStudy, command_line: str, debug: bool, redo_changed: bool, yes: bool) -> int:
     # the code may have changed again since the first start, and the user has not agreed to repeat further runs
     if redo_changed and os.environ.get("SLURM_RESTART_COUNT", "0") != "0":
         print_notice("--redo-changed is ignored because this job was requeued; submit a new job to repeat more runs")
         redo_changed = False
-    redo: bool | Callable[[], bool] = partial(_confirm_redo, yes) if redo_changed else False
+    redo = partial(_confirm_redo, yes) if redo_changed else None
     try:
-        print_lines(study.run(debug=debug, redo_changed=redo, command=command_line).lines)
+        print_lines(run_study(study, print_line, command_line, debug=debug, redo_changed=redo).lines)
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
@@ -129,9 +130,9 @@ def check_job(
         if redo_changed:
             raise ConfigError("--frozen-config: the runs were fixed at submission", "remove --redo-changed")
         return JobCommand(words, on_accepted=partial(record_submission, frozen))
-    study = _select_study(command_name, arguments)
+    study = _select_study(command_name, arguments, "command" if dry_run else "files")
     if dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
-        estimate = study.plan(gpus=job.gpus["gpus"], gpu=dry_run.gpu or job.gpus["gpu"])
+        estimate = plan_study(study, gpus=job.gpus["gpus"], gpu=dry_run.gpu or job.gpus["gpu"])
         print_plan(study, _spread_over_array(estimate, job), runs=dry_run.lists_runs)
         if estimate.oversized:
             problem = "--submit would be refused, because some cells do not fit on the GPUs of a job"
@@ -141,22 +142,25 @@ def check_job(
             return None
         command = ["run", "--frozen-config", str(study.site.home / JOBS_FOLDER / "DATE-TIME")]
         return JobCommand(command, needs_gpus=estimate.needs_gpus)
-    estimate = study.check(**job.gpus)
+    estimate = check_study(study, print_line, **job.gpus)
     with ExitStack() as undo:
         if redo_changed:
             retired = retire_changed_runs(estimate.plan, study.site, print_line, partial(_confirm_redo, yes))
             undo.callback(restore_runs, study.site.runs, retired)
-            estimate = study.check(**job.gpus)
+            study = study.with_finals(study.read_results())  # a search may have lost its best trials
+            estimate = check_study(study, print_line, **job.gpus)
         if not (estimate.todo or estimate.later_runs):
             _print_finished_study(study, command_line)
             return None
         print_plan(study, _spread_over_array(estimate, job), runs=False)
-        folder = write_job(study.resolved, study.site.home)
+        folder = write_job(study, study.site.home)
         undo.callback(shutil.rmtree, folder)
 
         def save(number: str) -> None:
-            record_submission(folder, number)
-            study.record_job(estimate.plan, command_line, folder.name)
+            try:
+                record_job(study, estimate.plan, print_line, command_line, folder.name)
+            finally:  # afterwards, because a queued job keeps its names from being replaced
+                record_submission(folder, number)
 
         return JobCommand(
             ["run", "--frozen-config", str(folder)],
@@ -166,10 +170,10 @@ def check_job(
         )
 
 
-def _print_finished_study(study: Study, command_line: str) -> None:
+def _print_finished_study(study: ResolvedStudy, command_line: str) -> None:
     """Print the tables of a study without missing runs; raise ConfigError if they are incomplete nevertheless."""
     try:
-        print_lines(study.run(command=command_line).lines)
+        print_lines(run_study(study, print_line, command_line).lines)
     except RunsFailedError as error:
         print_lines(error.report.lines)
         raise ConfigError(f"no job was submitted, because no run can complete the tables: {error}") from None
@@ -180,7 +184,7 @@ def _spread_over_array(estimate: Estimate, job: Job) -> Estimate:
     return replace(estimate, gpus=estimate.gpus * job.count, jobs=job.count) if estimate.gpus else estimate
 
 
-def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:
+def _select_study(command_name: str, arguments: dict[str, Any], trust: Trust) -> ResolvedStudy:
     if command_name == "evaluate":
         arguments = name_evaluation_settings(arguments)
         arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
@@ -190,9 +194,9 @@ def _select_study(command_name: str, arguments: dict[str, Any]) -> Study:
         if command_name != "sweep" or not (arguments["set"] or arguments["data"]):
             _refuse_no_target(command_name, arguments)
         arguments |= {"targets": ["byol"]}
-    study = make_study(arguments, print_line)
+    study = resolve_arguments(arguments, trust, print_line)
     if command_name == "search" and not (
-        arguments["over"] or any(experiment.search for experiment in study.experiments)
+        arguments["over"] or any(experiment.search for experiment in study.request.experiments)
     ):
         raise ConfigError("a search needs at least one range", "add --over lr=log:0.05:1")
     return study

@@ -5,13 +5,15 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from typing import Any
 
-from harness.commands.grammar import add_study_arguments, make_study
+from harness.commands.grammar import add_study_arguments, resolve_arguments
 from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import pluralize, print_line
 from harness.launch.slurm.submit import Job
 from harness.planning.plan import Plan, PlannedRun, run_title
+from harness.study.smoke_test.run import run_smoke_test
+from harness.study.stages import check_study, plan_study
 from harness.tracking.records import Record
 
 
@@ -23,12 +25,12 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def smoke_test(**arguments: Any) -> int:
     """Print the speeds of the short runs, the cost of the full runs, and the problems; return 1 if there are any."""
-    study = make_study(arguments, print_line)
-    found = study.smoke_test()
+    resolved = resolve_arguments(arguments, "files", print_line)
+    found = run_smoke_test(resolved, print_line)
     _print_speeds(found.plan, found.records, found.gpus.memory_gb)
     devices = [record.environment["device"] for record in found.records.values() if "device" in record.environment]
     print_lines(["", "cost of the full runs:"])
-    print_cost(study.plan(gpu=devices[0] if devices else None, gpus=found.gpus.count or None))
+    print_cost(plan_study(resolved, gpu=devices[0] if devices else None, gpus=found.gpus.count or None))
     print_lines(["", *(f"problem: {problem}" for problem in found.problems)])
     print_line(f"{pluralize(len(found.problems), 'problem')} in {pluralize(len(found.plan.runs), 'short run')}")
     return 1 if found.problems else 0
@@ -61,7 +63,7 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
 
 
 def check_job(job: Job, words: list[str], /, **arguments: Any) -> JobCommand:
-    estimate = make_study(arguments, print_line).check(**job.gpus)
+    estimate = check_study(resolve_arguments(arguments, "files", print_line), print_line, **job.gpus)
     print_line("the smoke test tries each type of run for a few steps; cost of the full runs:")
     print_cost(estimate)
     return JobCommand(words, needs_gpus=estimate.needs_gpus)

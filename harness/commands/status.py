@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.commands.arguments import add_json
-from harness.commands.grammar import add_study_arguments, has_target, make_study
+from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
 from harness.commands.output import print_json, print_table, text_table
 from harness.core.paths import postpone_home
 from harness.core.text import escape_controls, print_line, print_notice
@@ -16,7 +16,9 @@ from harness.execution.progress_file import read_progress
 from harness.launch.progress import RunSnapshot, count_runs
 from harness.planning.plan import run_title
 from harness.planning.site import Site, read_site
+from harness.study import stages
 from harness.study.overview import describe_experiments
+from harness.study.profiles import mention_other_profiles
 from harness.study.slurm_job import JOBS_FOLDER, list_queued_jobs
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.history import HistoryEntry, is_running, read_history
@@ -37,12 +39,12 @@ def status(json: bool, **arguments: Any) -> int:
     if not (has_target(arguments) or arguments["cell"] or json):
         print_overview(read_site())
         return 0
-    study = make_study(arguments)
-    snapshots = study.status()
-    study.mention_other_profiles()
+    study = resolve_arguments(arguments)
+    snapshots = stages.read_progress(study)
+    mention_other_profiles(study.table_specs, study.site)
     if json:
         return print_json([_snapshot_json(snapshot) for snapshot in snapshots])
-    names = {experiment.name for experiment in study.resolved.request.experiments}
+    names = {experiment.name for experiment in study.request.experiments}
     entries = [one for one in read_history(study.site.home) if one.name in names and one.profile == study.profile]
     for command in dict.fromkeys(command for entry in entries for command in entry.commands):
         print_line(f"command: {command}")

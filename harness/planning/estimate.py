@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
@@ -304,20 +304,11 @@ def advise_on_toy_data(table_specs: Sequence[TableSpec]) -> Iterator[str]:
         )
 
 
-def warn_of_other_results(
-    table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], site: Site, redefined: Container[str] = ()
-) -> set[str]:
-    """Warn if missing results exist with different settings or code, and return the ids of the affected tables.
-
-    Different settings are expected in the `redefined` tables, so these get a warning only about edited files.
-    """
-    tables = set()
+def warn_of_other_results(table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], site: Site) -> None:
+    """Warn if missing results exist with different settings or code, as after an edit to a built-in recipe."""
     for table_spec in table_specs:
         found = _find_earlier_results(table_spec, runs, site)
-        if not found:
-            continue
-        tables.add(table_spec.table)
-        if _warn_of_edited_files(table_spec.name, found, site.runs) or table_spec.table in redefined:
+        if not found or _warn_of_edited_files(table_spec.name, found, site.runs):
             continue
         cell_seed, record = found[0]
         differences = "; ".join(_list_differences(cell_seed, record, site.runs)[:4]) or "other input runs"
@@ -328,7 +319,6 @@ def warn_of_other_results(
         if record.commit[:7] != current_commit()[:7]:  # an update may have changed a built-in recipe
             remedy += f", or check out commit {record.commit[:7]}"
         print_notice(f"{table_spec.name}: {problem}; {remedy}")
-    return tables
 
 
 def _warn_of_edited_files(experiment: str, found: Iterable[tuple[CellSeed, Record]], runs: RunsFolder) -> bool:

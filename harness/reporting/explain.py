@@ -18,7 +18,6 @@ from harness.reporting.frame import (
     tabulate_results,
     tabulate_seed,
 )
-from harness.reporting.requested import limit_seeds
 from harness.specs.datasets import dataset_facts
 from harness.specs.kinds import find_metric
 from harness.specs.metric_names import shown_name
@@ -51,7 +50,7 @@ def explain_cell(table_spec: TableSpec, cell: str, results: Results) -> dict[str
     whole = table_spec
     # finding the best cell requires all candidates, including other snapshots of an imported encoder
     if table_spec.experiment.varied or table_spec.declared[cell].imported:
-        whole = limit_seeds(expand_experiment(table_spec.experiment, table_spec.profile), results)
+        whole = expand_experiment(table_spec.experiment, table_spec.profile)
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
     cell_seeds = table_spec.with_cells([cell]).cell_seeds
     seeds = []

@@ -102,6 +102,15 @@ def read_findings() -> tuple[Finding, ...]:
     return findings
 
 
+def list_finding_cells() -> dict[str, set[str]]:
+    """Return the cells that the findings compare, by the id of their table."""
+    cells: dict[str, set[str]] = {}
+    for finding in read_findings():
+        for table, cell in finding.places:
+            cells.setdefault(table, set()).add(cell)
+    return cells
+
+
 def judge_findings(tables: Mapping[str, Table]) -> list[Judgement]:
     """Judge each finding whose cells are in these tables."""
     judgements = []

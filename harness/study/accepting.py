@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
-from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
 from harness.planning.plan import list_runs, name_runs
 from harness.specs.base import RunSpec
+from harness.study.mlflow_sync import update_mlflow
+from harness.study.resolved import ResolvedStudy
+from harness.study.stages import list_and_warn, require_runs
 from harness.tracking.accepted_code import store_acceptance
 from harness.tracking.cleanup import explain_write_error
 from harness.tracking.code_version import (
@@ -20,12 +22,17 @@ from harness.tracking.code_version import (
     make_acceptance,
     name_files,
 )
-from harness.tracking.records import FINISHED_STATES, RunsFolder
+from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 
-def accept_changed_runs(table_specs: Sequence[TableSpec], reason: str, runs: RunsFolder, say: Say) -> None:
+def accept_changed_runs(resolved: ResolvedStudy, reason: str, say: Say) -> None:
     """Accept the present code for each run that other code has computed. Outdated and running runs are left out."""
+    if resolved.source:
+        raise ConfigError("results from a file or from MLflow are read-only", "leave out `source`")
+    require_runs(resolved, "accept")
+    table_specs = resolved.requested
+    runs = resolved.site.runs
     if not reason.strip():
         raise ConfigError("--reason is empty", "say why the change does not affect the results")
     specs: dict[str, RunSpec] = {}
@@ -57,6 +64,8 @@ def accept_changed_runs(table_specs: Sequence[TableSpec], reason: str, runs: Run
     say(f"accepted the present code for {pluralize(len(changed), 'run')}: {name_runs([run for run, _ in changed])}")
     if files:
         say(f"changed: {', '.join(sorted(files))}")
+    list_and_warn(table_specs, resolved.site)
+    update_mlflow(resolved.site)
 
 
 def _refuse_changed_data(files: Collection[str]) -> None:

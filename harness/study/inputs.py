@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from harness.config.experiment.definition import ENCODER_KEYS, NO_EVALUATION, Experiment, name_owner
 from harness.config.experiment.encoders import ENCODER, WEIGHTS, EncoderDescription, read_description
+from harness.config.experiment.options import choose_probe, use_finished_seeds
 from harness.config.experiment.reading import locate_input, read_saved
 from harness.config.find_files import (
     DATASET_PREFIX,
@@ -86,6 +87,13 @@ class Importer:
             data = {**data, "encoders": list(chain.from_iterable(encoders))}
         resolved = self._import_encoders(data, self.executes)
         return resolved | self._prepare_images(data)
+
+    def import_from_file(self, experiment: Experiment) -> Experiment:
+        """Import the inputs of an experiment that was read from the user's file; return any other unchanged."""
+        if not experiment.origin.files:
+            return experiment
+        experiment = choose_probe(experiment.map_keys(self.import_inputs))
+        return experiment if "seeds" in experiment.origin.places else use_finished_seeds(experiment)
 
     def import_from_recipes(self, experiment: Experiment) -> Experiment:
         """Import the encoders named in custom recipes, and return the experiment with `imports` filled in."""
@@ -248,13 +256,13 @@ def _name_dataset(source: str) -> str:
 # Changes after an experiment was saved
 
 
-def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container[str]) -> None:
+def warn_of_changed_inputs(experiments: Iterable[Experiment]) -> None:
     """Warn about files, encoders and images that changed after the experiments were saved. Runs no custom code.
 
     An experiment that refers to the runs of another experiment shares these warnings.
     """
     imports = experiment_file_names("imported")
-    waiting = [experiment for experiment in experiments if experiment.name not in foreign]
+    waiting = [experiment for experiment in experiments if not experiment.origin.is_foreign]
     followed = set()
     while waiting:
         experiment = waiting.pop(0)
@@ -271,8 +279,12 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
                 source = (address, *described.runs.values())
                 if described.runs and source not in followed:
                     followed.add(source)
-                    _warn_if_runs_changed(described, experiment)
-                    waiting += filter(None, [read_saved(name_owner(address.partition(":")[0]))])
+                    if _names_same_runs(described):
+                        waiting += filter(None, [read_saved(name_owner(address.partition(":")[0]))])
+                    else:
+                        problem = f"{address} has been replaced or removed since {experiment.name} was saved"
+                        remedy = f"to use the present runs, name {address} again"
+                        print_notice(f"{problem}, which still uses the earlier runs; {remedy}")
                 elif experiment.origin.was_saved and not described.runs:
                     warn_if_source_changed(name)
 
@@ -280,66 +292,33 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment], foreign: Container
 def warn_of_changed_experiment(reference: str) -> None:
     """Give the warnings of `warn_of_changed_inputs` if a reference names a saved experiment or one of its cells."""
     if names_run(reference) and (experiment := read_saved(find_saved_name(reference))):
-        warn_of_changed_inputs([experiment], ())
-
-
-def names_own_runs(changes: Mapping[str, Any]) -> bool:
-    """Return whether options name a cell or a saved experiment as an encoder or as initial weights."""
-    words = [word for _, word in _collect_values(changes, ENCODER_KEYS)]
-    return any(names_run(word) and (":" in word or find_saved_name(word)) for word in words)
-
-
-def refuse_runs_of_other_profiles(experiment: Experiment, profile: str) -> None:
-    """Raise ConfigError if a saved experiment refers to runs whose name means other runs with this profile."""
-    imports = experiment_file_names("imported")
-    for key, reference in _list_inputs(experiment):
-        name = reference.removeprefix(IMPORT_PREFIX)
-        if key in IMAGE_KEYS or name not in imports:
-            continue
-        described = read_description(name)
-        own = described.source.get("profile", profile)
-        if own != profile and not _names_same_runs(described, profile):
-            problem = f"{experiment.name} uses the runs of {described.title} with the {own} profile"
-            raise ConfigError(problem, f"use --profile {own}, or name {described.title} in a new command")
-
-
-def _collect_values(data: Mapping[str, Any], keys: Collection[str]) -> list[tuple[str, str]]:
-    found = []
-
-    def collect(key: str, value: str) -> str:
-        found.append((key, value))
-        return value
-
-    map_values(data, keys, collect)
-    return found
+        warn_of_changed_inputs([experiment])
 
 
 def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
     """Return the encoders and datasets that an experiment and its recipes name, each after its key."""
-    inputs = _collect_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS))
+    inputs = []
+
+    def collect(key: str, value: str) -> str:
+        inputs.append((key, value))
+        return value
+
+    map_values(experiment.to_dict(), (*ENCODER_KEYS, *IMAGE_KEYS), collect)
     for document in read_recipe_documents(experiment):
         imported = experiment.origin.imports.get(str(document.path), {})
         inputs += [(key, imported.get(word, word)) for key, word in list_encoders(document).items()]
     return inputs
 
 
-def _names_same_runs(described: EncoderDescription, profile: str) -> bool:
-    """Return whether the address of a reference means its runs now, with this profile."""
+def _names_same_runs(described: EncoderDescription) -> bool:
+    """Return whether the address of a reference still means its runs."""
     address, _ = split_epoch(described.source.get("word", ""))
     try:
-        current, _ = list_named_runs(address, profile)
+        current, _ = list_named_runs(address, described.source.get("profile", ""))
     except ConfigError:
         return False
     shared = current.keys() & described.runs.keys()
     return bool(shared) and all(current[seed] == described.runs[seed] for seed in shared)
-
-
-def _warn_if_runs_changed(described: EncoderDescription, experiment: Experiment) -> None:
-    """Warn if the address of a reference has come to mean other runs, as after an edit to a method."""
-    address, _ = split_epoch(described.source.get("word", ""))
-    if not _names_same_runs(described, described.source.get("profile", "")):
-        problem = f"{address} has been changed or removed since {experiment.name} was saved"
-        print_notice(f"{problem}, which still uses the earlier runs; to use the present runs, name {address} again")
 
 
 def _warn_if_images_changed(dataset: str) -> None:

@@ -6,7 +6,7 @@ import json
 import math
 import threading
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import cached_property, partial
@@ -16,9 +16,8 @@ from typing import TYPE_CHECKING, TypeVar
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import name_owner
-from harness.config.experiment.reading import read_saved
 from harness.config.find_files import EXPERIMENT_FILE
-from harness.config.saving import experiment_folder
+from harness.config.saving import experiment_folder, read_if_valid
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder
 from harness.core.text import print_notice
@@ -26,7 +25,6 @@ from harness.planning.plan import NeededRun, Plan
 from harness.planning.site import Site
 from harness.reporting.formats.table_files import SUPPORTING_FOLDER
 from harness.reporting.layouts.adapted_layout import add_paper_names
-from harness.study.report import UNSAVED_FOLDER
 from harness.study.search import recall_experiment
 from harness.study.sharing import pack_definitions
 from harness.tracking.mlflow.sqlite_file import find_sqlite_file
@@ -68,14 +66,13 @@ def sync_results(table_specs: Sequence[TableSpec], runs: Sequence[NeededRun], si
     return results
 
 
-def send_files(table_specs: Sequence[TableSpec], written: Iterable[Path], site: Site) -> None:
+def send_files(table_specs: Sequence[TableSpec], written: Sequence[Path], site: Site) -> None:
     """Upload each experiment's current definition and report files as MLflow artifacts."""
     mlflow = open_mlflow(site)
-    saved = [path for path in written if not path.is_relative_to(site.home / UNSAVED_FOLDER)]
     try:
         for table_spec in table_specs:
             files = _pack_definition(table_spec)
-            for path in saved:
+            for path in written:
                 if path.name.startswith(f"{table_spec.name}.") and path.suffix in TABLE_ENDINGS:
                     files[path.name] = path.read_bytes()
             if files:
@@ -98,7 +95,7 @@ def sync_home(site: Site) -> int:
             continue
         if _has_begun(table_spec, results):
             _sync(mlflow, [table_spec], results, site)
-            folder = experiment_folder(replace(table_spec.experiment, name=name_owner(name)), profile)
+            folder = experiment_folder(name)
             send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
     return mlflow.rows_sent
 
@@ -108,9 +105,9 @@ def update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:
     file = find_sqlite_file(site.tracking_uri)
     try:
         if file is None or file.exists():  # importing MLflow takes seconds, so skip it if there is no store yet
-            sync_home(site)
             for profile, name in removed:
                 open_mlflow(site).hide_experiment(profile, name)
+            sync_home(site)
     except TrackingError as error:
         print_notice(f"{error}; `harness mlflow sync` updates MLflow later")
 
@@ -148,16 +145,15 @@ def _wait_for(ask: Callable[[], Answer]) -> Answer:
 
 
 def _expand_definition(asked: TableSpec, site: Site) -> TableSpec:
-    """Return all cells and seeds of the experiment's current definition, even if the command selects only some."""
-    seeds = list_seeds(read_index(site.home, asked.profile, asked.name)).union(asked.seeds)
+    """Return all cells of an experiment, even if the command selects only some.
+
+    MLflow has one experiment for a table of the papers, so that gets the seeds of all commands.
+    """
+    experiment = read_if_valid(asked.name) or asked.experiment
+    seeds = list_seeds(read_index(site.home, asked.profile, asked.name)) if experiment.is_packaged else set()
     try:
-        saved = read_saved(asked.name)
-        experiment = saved.with_setup(asked.profile) if saved else asked.experiment
-        experiment = replace(experiment, precision=asked.experiment.precision)
-        # include extra seeds that commands requested, but not lower seeds, which a search may have used for selection
-        later_seeds = [seed for seed in seeds if seed > max(experiment.seeds)]
-        return add_paper_names(expand_experiment(experiment, asked.profile, also=later_seeds))
-    except ConfigError:  # the saved definition is damaged, or does not fit this profile
+        return add_paper_names(expand_experiment(experiment, asked.profile, also=seeds))
+    except ConfigError:  # the saved file has been edited
         return asked
 
 

@@ -54,7 +54,9 @@ def _list_started(name: str, entry: HistoryEntry, site: Site) -> list[NeededRun]
     if not index:
         return []
     try:
-        experiment = replace(recall_experiment(name, entry.profile), precision=entry.precision)
+        experiment = recall_experiment(name, entry.profile)
+        if experiment.is_packaged:
+            experiment = replace(experiment, precision=entry.precision)
         table_spec = expand_experiment(experiment, entry.profile, also=list_seeds(index))
     except ConfigError:  # its definition is gone, or no longer fits the profile
         return []

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import os
+from collections.abc import Iterable, Mapping, Sequence
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import name_owner
+from harness.config.experiment.definition import Experiment, name_owner
 from harness.config.experiment.naming import complete_name
-from harness.config.experiment.saved_state import list_profiles
-from harness.config.find_files import DEFAULT_PROFILE
+from harness.config.experiment.reading import find_experiment
+from harness.config.find_files import DEFAULT_PROFILE, profile_names
 from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words, print_notice
 from harness.planning.site import Site
 from harness.tracking.run_index import list_profiles_with_runs
@@ -22,38 +24,47 @@ def find_saved_name(address: str) -> str:
     return name_owner(complete_name(address.partition(":")[0].partition("@")[0]))
 
 
-def choose_profile(profiles_by_target: Mapping[str, Iterable[str]]) -> str:
-    """Return the one profile that all targets have run with. A target without any profile has the default."""
-    targets_by_profile: dict[str, str] = {}
-    for target, profiles in profiles_by_target.items():
-        profile, *others = sorted(profiles) or [DEFAULT_PROFILE]
-        if others:
-            problem = f"{target} has run with the profiles {join_words([profile, *others])}"
-            raise ConfigError(problem, "choose one with --profile")
-        targets_by_profile.setdefault(profile, target)
-    if len(targets_by_profile) > 1:
-        meanings = [f"{target} means the {profile} profile" for profile, target in targets_by_profile.items()]
+def choose_profile(stated: Mapping[str, str]) -> str:
+    """Return the one profile of these targets. A target that states none has PROFILE, or else the default."""
+    default = os.environ.get("PROFILE") or DEFAULT_PROFILE
+    targets = {profile or default: target for target, profile in stated.items()}
+    if len(targets) > 1:
+        meanings = [f"{target} means the {profile} profile" for profile, target in targets.items()]
         raise ConfigError(", but ".join(meanings), "choose one with --profile, or use separate commands")
-    return next(iter(targets_by_profile), DEFAULT_PROFILE)
+    return next(iter(targets), default)
+
+
+def list_stated_profiles(targets: Sequence[Experiment], encoders: Iterable[str]) -> dict[str, str]:
+    """Return the profile that each target states. A command that only evaluates has that of the runs which it names."""
+    if list(targets) == [Experiment()]:
+        return _list_profiles_of(encoders)
+    for target in targets:
+        if target.profile and target.profile not in profile_names():
+            raise target.error("profile", unknown_name_message(target.profile, profile_names(), "profile"))
+    return {one.name or one.where(""): one.profile for one in targets if one.values != "recipe"}
 
 
 def find_profile(addresses: Iterable[str]) -> str:
     """Return the profile for addresses of runs or encoders. Run keys and external encoders fit every profile."""
-    profiles = {}
-    for address in addresses:
+    return choose_profile(_list_profiles_of(addresses))
+
+
+def _list_profiles_of(addresses: Iterable[str]) -> dict[str, str]:
+    stated = {}
+    for address in map(str, addresses):
         if name := find_saved_name(address):
-            profiles[name] = list_profiles(name)
+            stated[name] = find_experiment(name).profile
         elif ":" in address and "/" not in address:  # a cell of a paper's table
-            profiles[address] = []
-    return choose_profile(profiles)
+            stated[address] = ""
+    return stated
 
 
 def mention_other_profiles(table_specs: Iterable[TableSpec], site: Site) -> None:
-    """Say which of these experiments also have runs with another profile."""
+    """Say which of the papers' tables also have runs with another profile."""
     names_by_profile: dict[str, dict[str, None]] = {}
     for table_spec in table_specs:
-        name = name_owner(table_spec.name)
-        if not table_spec.ignores_profile:
+        name = table_spec.name
+        if table_spec.experiment.is_packaged:
             for profile in list_profiles_with_runs(site.home, site.runs, name, besides=table_spec.profile):
                 names_by_profile.setdefault(profile, {})[name] = None
     for profile, names in names_by_profile.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -9,12 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.config.expansion.table_spec import TableSpec
+from harness.config.experiment.cells import is_before_training
 from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
-from harness.config.saving import experiment_folder, is_superseded
-from harness.config.site_settings import home_folder
+from harness.config.experiment.naming import has_default_name
+from harness.config.saving import experiment_folder, is_saved, read_same_runs
 from harness.core.errors import UserError
 from harness.core.formulas import to_plain_text
-from harness.core.paths import output_folder, output_root
+from harness.core.paths import display_path, output_folder, output_root
+from harness.core.text import join_words, mask_address
 from harness.planning.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
@@ -24,19 +27,19 @@ from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, list_ta
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.page import Page, write_page
-from harness.reporting.requested import list_requested_cells
+from harness.reporting.requested import count_available_seeds, list_requested_cells
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table, select_cells
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
-from harness.study.targets import ResolvedStudy
+from harness.study.resolved import ResolvedStudy
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:  # matplotlib is slow to import
     from harness.reporting.figures.drawing import FigureFile
 
-UNSAVED_FOLDER = "unsaved"  # in HARNESS_HOME, for an experiment whose name now refers to a different definition
+_MOST_NAMES = 4
 
 
 @dataclass
@@ -73,35 +76,16 @@ def report_folder(name: str) -> Path:
     return output_folder(Path("tables", "built", name))
 
 
-def find_folders(resolved: ResolvedStudy, variant: str) -> dict[str, Path]:
-    """Return each table's output folder. A modified table from a paper is written next to the original."""
+def find_folders(resolved: ResolvedStudy) -> dict[str, Path]:
+    """Return the output folder of each table. A custom experiment has none unless it is saved as it is."""
     folders = {}
     for name in resolved.experiments:
         experiment = resolved.experiments[name_owner(name)]
-        if variant == resolved.profile and not experiment.is_packaged and is_superseded(experiment):
-            folders[name] = home_folder() / UNSAVED_FOLDER / experiment.name / variant
-        elif experiment.name.startswith("table"):
-            folders[name] = report_folder(variant)
-        else:
-            folders[name] = experiment_folder(experiment, variant)
+        if experiment.is_packaged or resolved.source:
+            folders[name] = report_folder(resolved.variant)
+        elif is_saved(experiment):
+            folders[name] = experiment_folder(experiment.name)
     return folders
-
-
-def list_report_files(folder: Path, stem: str) -> list[Path]:
-    """Return the paths of all files that a report may write for a table or figure; other files are the user's."""
-    from harness.reporting.figures.drawing import IMAGE_FORMATS  # noqa: PLC0415  # imports matplotlib
-
-    endings = [*IMAGE_FORMATS, "figure.tex", "html"]
-    return [*list_table_files(folder, stem), *(folder / f"{stem}.{ending}" for ending in endings)]
-
-
-def delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path], kept: Collection[str] = ()) -> None:
-    """Delete the files of each final table whose best trials are no longer known, or whose search was replaced."""
-    for experiment in resolved.request.experiments:
-        has_final = experiment.id + FINAL_SUFFIX in resolved.experiments
-        if not (experiment.is_packaged or has_final or experiment.id in kept):
-            for file in list_report_files(folders[experiment.id], experiment.name + FINAL_SUFFIX):
-                file.unlink(missing_ok=True)
 
 
 def build_tables(
@@ -151,27 +135,25 @@ def write_report(
     tables: dict[str, Table],
     judged: dict[str, Table],
     results: Results,
-    folders: Mapping[str, Path],
     progress: Mapping[str, float],
-    kept: Collection[str] = (),
 ) -> Report:
     """Write the tables and figures, plus an HTML page for each custom experiment and for a full report.
 
     `judged` holds the tables used by the findings. `progress` maps the key of each active run to its progress, from
-    0 to 1. The tables in `kept` and their figures are not overwritten.
+    0 to 1. A table without any result is only printed, so that a wrong results directory overwrites nothing.
     """
-    for folder in set(folders.values()):
-        check_tables_writable(folder)
     report = _start_report(resolved, tables, judged)
     table_specs = _shown_runs(resolved, results)
+    all_folders = find_folders(resolved)
+    empty = {name for name, table in tables.items() if _is_empty(table, name in table_specs)}
+    folders = {name: folder for name, folder in all_folders.items() if name not in empty}
+    for folder in set(folders.values()):
+        check_tables_writable(folder)
     # write the tables first, in case drawing a figure fails
-    written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
-    report.lines += [
-        f"{tables[name].layout.name} has no results with the current settings, so its files were not overwritten"
-        for name in sorted(kept)
-    ]
-    figures = [one for one in resolved.figures if not set(one.table_ids()) <= set(kept)]
-    drawn = _write_paper_figures(figures, tables, resolved.table_specs, results, folders)
+    written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name in folders}
+    _delete_final_tables(resolved, folders)
+    drawn = _write_paper_figures(resolved, tables, results, folders)
+    figures = [one for one in resolved.figures if one.figure in drawn]
 
     def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
@@ -180,31 +162,113 @@ def write_report(
             tables=shown,
             table_specs=tuple(table_specs[name] for name in names if name in table_specs),
             results=results,
-            figures=tuple(drawn[one.figure] for one in figures if one.figure in drawn and one.table_ids()[0] in names),
+            figures=tuple(drawn[one.figure] for one in figures if one.table_ids()[0] in names),
             run_progress=progress,
         )
 
     judgements = judge_findings(judged) if judged else []
-    printed = narrow_to_selected_cells(resolved, {name: tables[name] for name in written})
-    for name, paths in written.items():
+    printed = narrow_to_selected_cells(resolved, report.tables)
+    for name, table in report.tables.items():
         is_custom = not resolved.experiments[name].is_packaged
         if name in printed:
-            advice = list(_advise_on_scale(tables[name], table_specs[name])) if is_custom else []
+            advice = list(_advise_on_scale(table, table_specs[name])) if is_custom else []
             _add_table(report, printed[name], advice)
-        if is_custom:
-            _add_custom_page(report, build_page([name]), folders[name])
-        _add_table_files(report, paths, folders[name], tables[name].layout.name)
+        if name in written:
+            if is_custom:
+                _add_custom_page(report, build_page([name]), folders[name])
+            _add_table_files(report, written[name], folders[name], table.layout.name)
+    _add_figures(report, resolved, drawn)
+    _warn_of_findings(report, judgements, narrow_to_selected_cells(resolved, judged), printed)
+    _add_findings(report, resolved, judgements)
+    papers = [name for name in resolved.tables if resolved.experiments[name].is_packaged]
+    if resolved.request.everything and any(name in folders and name in table_specs for name in papers):
+        page = replace(build_page(papers), judgements=tuple(judgements))
+        report.add_files("page", [write_page(page, report_folder(resolved.variant), "index")])
+
+    report.lines += _mention_further_seeds(resolved, report.tables, results)
+    report.lines += _explain_missing_files(resolved, all_folders, empty)
+    return report
+
+
+def _add_figures(report: Report, resolved: ResolvedStudy, drawn: Mapping[str, FigureFile]) -> None:
     for files in drawn.values():
         report.add_files("figure", files.paths)
-    if empty := [one.figure for one in figures if one.figure not in drawn]:
-        report.lines.append(f"figures skipped (no results yet): {', '.join(empty)}")
-    _warn_of_findings(report, judgements, narrow_to_selected_cells(resolved, judged), printed)
-    _add_findings(report, judgements, resolved.profile, folders, kept)
-    if resolved.request.everything:
-        papers = [name for name in resolved.tables if resolved.experiments[name].is_packaged]
-        page = replace(build_page(papers), judgements=tuple(judgements))
-        report.add_files("page", [write_page(page, folders[papers[0]], "index")])
-    return report
+    if skipped := [one.figure for one in resolved.figures if one.figure not in drawn]:
+        report.lines.append(f"figures skipped (no results yet): {', '.join(skipped)}")
+
+
+def _add_findings(report: Report, resolved: ResolvedStudy, judgements: Sequence[Judgement]) -> None:
+    if judgements:
+        report.lines += ["", *render_findings_markdown(judgements, resolved.profile).split("\n")]
+    if any(judgement.seeds for judgement in judgements):
+        report.add_files("written", write_findings(judgements, resolved.profile, report_folder(resolved.variant)))
+
+
+def _explain_missing_files(
+    resolved: ResolvedStudy, folders: Mapping[str, Path], empty: Collection[str]
+) -> Iterator[str]:
+    """Say why the tables that are `empty`, or have no folder, were not written."""
+    if names := {name: resolved.layouts[name].name for name in resolved.tables if name in empty}:
+        where = mask_address(resolved.source.address) if resolved.source else display_path(resolved.site.home)
+        yield f"no file was written for {_list_names(list(names.values()))}: there are no results in {where}"
+        files = [locate_file(folders[name], stem, "md") for name, stem in names.items() if name in folders]
+        if older := [display_path(file) for file in files if file.exists()]:
+            yield f"left from an earlier report: {_list_names(older)}"
+    for experiment in resolved.request.experiments:
+        if experiment.id in folders or experiment.id in empty:
+            continue
+        if read_same_runs(experiment):
+            yield f"the files of {experiment.name} lack these table options; --replace saves them and writes the files"
+        else:
+            yield f"{experiment.name} is not saved, so it has no files; `harness report` with --replace saves it"
+
+
+def _is_empty(table: Table, has_runs: bool) -> bool:
+    """Return whether a table lacks any result. Many experiments share the untrained encoder, so it does not count."""
+    if not has_runs:
+        return all(number.ours is None for number in table.numbers.values())
+    return not any(one.has_outcome and not is_before_training(one.cell) for one in table.expected_numbers)
+
+
+def _list_names(names: Sequence[str]) -> str:
+    return join_words(names) if len(names) <= _MOST_NAMES else f"{names[0]} and {len(names) - 1} more"
+
+
+def _delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> None:
+    """Delete the files of each final table whose best trials are no longer known."""
+    for trials in resolved.unfinished_searches:
+        if folder := folders.get(trials.table):
+            from harness.reporting.figures.drawing import delete_drawing  # noqa: PLC0415  # imports matplotlib
+
+            stem = trials.name + FINAL_SUFFIX
+            delete_drawing(stem, folder, has_table=True)
+            for file in (*list_table_files(folder, stem), folder / f"{stem}.html"):
+                file.unlink(missing_ok=True)
+
+
+def _mention_further_seeds(resolved: ResolvedStudy, tables: Mapping[str, Table], results: Results) -> Iterator[str]:
+    """Yield the command that shows the seeds which have finished beyond those of these tables."""
+    names_by_command = defaultdict[tuple[int, str], list[str]](list)
+    for table_spec in resolved.table_specs:
+        table = tables.get(table_spec.table)
+        if table is None or not table.has_results or resolved.experiments[table_spec.table].search:
+            continue
+        count = count_available_seeds(table_spec, results)
+        if count == len(table_spec.seeds):
+            continue
+        experiment = resolved.experiments[name_owner(table_spec.table)]
+        if experiment.is_packaged:
+            names_by_command[count, f" --profile {resolved.profile}"].append(experiment.name)
+        elif experiment.origin.is_foreign or read_same_runs(experiment):
+            is_renamed = has_default_name(experiment) and not experiment.origin.is_foreign
+            option = "" if is_renamed else f" --name {experiment.name}-{count}seeds"
+            names_by_command[count, option].append(experiment.name)
+        else:
+            yield f"{count} seeds of {experiment.name} have finished; --seeds {count} shows them"
+    source = f" --from {shlex.quote(mask_address(resolved.source.address))}" if resolved.source else ""
+    for (count, option), names in names_by_command.items():
+        command = f"harness report {' '.join(names)} --seeds {count}{option}{source}"
+        yield f"{count} seeds have finished; `{command}` shows them"
 
 
 def _add_table_files(report: Report, paths: Sequence[Path], folder: Path, name: str) -> None:
@@ -214,17 +278,6 @@ def _add_table_files(report: Report, paths: Sequence[Path], folder: Path, name: 
     report.files += [path for path in paths if path not in (notes, *main)]
     report.add_files("notes", [notes])
     report.add_files("written", main)
-
-
-def _add_findings(
-    report: Report, judgements: Sequence[Judgement], profile: str, folders: Mapping[str, Path], kept: Collection[str]
-) -> None:
-    """Print and write the findings. An empty table never overwrites findings obtained with other settings."""
-    if not judgements:
-        return
-    report.lines += ["", *render_findings_markdown(judgements, profile).split("\n")]
-    if not kept or any(judgement.seeds for judgement in judgements):
-        report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
 def narrow_to_selected_cells(resolved: ResolvedStudy, tables: Mapping[str, Table]) -> Mapping[str, Table]:
@@ -265,19 +318,17 @@ def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) 
 
 
 def _write_paper_figures(
-    figures: Sequence[PaperFigure],
-    tables: Mapping[str, Table],
-    table_specs: Sequence[TableSpec],
-    results: Results,
-    folders: Mapping[str, Path],
+    resolved: ResolvedStudy, tables: Mapping[str, Table], results: Results, folders: Mapping[str, Path]
 ) -> dict[str, FigureFile]:
-    """Write each figure that has results next to its first table, and return the files keyed by figure id."""
+    """Write each figure that has results next to its first written table, and return the files keyed by figure id."""
     drawn = {}
-    for figure in figures:
+    for figure in resolved.figures:
+        folder = next((folders[name] for name in figure.table_ids() if name in folders), None)
+        if folder is None:
+            continue
         from harness.reporting.figures import drawing, paper_figure  # noqa: PLC0415  # imports matplotlib
 
-        folder = folders[figure.table_ids()[0]]
-        if picture := paper_figure.draw_paper_figure(figure, tables, table_specs, results):
+        if picture := paper_figure.draw_paper_figure(figure, tables, resolved.table_specs, results):
             drawn[figure.figure] = drawing.write_drawing(picture, folder)
         else:
             drawing.delete_drawing(f"figure{figure.figure}", folder)
@@ -295,7 +346,7 @@ def _add_custom_page(report: Report, page: Page, folder: Path) -> None:
         report.add_files("figure", files.paths)
     else:
         drawing.delete_drawing(table.layout.name, folder, has_table=True)
-    name = "index" if folder.parent.name == table.layout.name else table.layout.name
+    name = "index" if folder.name == table.layout.name else table.layout.name
     report.add_files("page", [write_page(page, folder, name)])
 
 
@@ -324,10 +375,9 @@ def write_paper(
     tables: dict[str, Table],
     judged: dict[str, Table],
     results: Results,
-    parent: Path,
     two_columns: bool,
 ) -> Report:
-    """Write the sources of the PDF file to a folder in `parent`, and compile them if LaTeX is installed.
+    """Write the sources of the PDF file to a folder beside the papers' tables, and compile them if LaTeX is installed.
 
     The PDF contains the findings and all finished tables and figures. Explicitly requested tables and figures need
     only one result. `judged` holds the tables used by the findings, if all findings are requested.
@@ -364,7 +414,7 @@ def write_paper(
     drawings = [paper_figure.draw_paper_figure(figure, tables, resolved.table_specs, results) for figure in figures]
     drawings += map(sweeps.draw_sweep_figure, shown.values())
 
-    folder = parent / _name_paper_folder(resolved, two_columns)
+    folder = report_folder(resolved.variant) / _name_paper_folder(resolved, two_columns)
     check_tables_writable(folder)
     content = paper.Paper(
         profile=profile,

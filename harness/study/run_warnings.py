@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 
 from harness.config.expansion.table_spec import TableSpec
+from harness.config.saving import takes_name
 from harness.planning.estimate import (
     warn_of_changed_code,
     warn_of_other_results,
@@ -29,15 +30,12 @@ def warn_of_results(
     warn_of_source_runs(table_specs, site)
 
 
-def warn_of_plan(
-    plan: Plan, site: Site, redefined: Container[str] = (), *, starts_now: bool = False, redoes_changed: bool = False
-) -> None:
+def warn_of_plan(plan: Plan, site: Site, *, starts_now: bool = False, redoes_changed: bool = False) -> None:
     """Warn about the results of a plan, and about what the user may expect it to have or to reuse.
 
     Args:
         plan: the runs.
         site: where their results are.
-        redefined: the tables whose saved definition is about to be replaced, so that other settings are expected.
         starts_now: whether the runs start here and now, in which case preparing their datasets reports missing data.
         redoes_changed: as in `warn_of_results`.
 
@@ -46,4 +44,6 @@ def warn_of_plan(
     warn_of_missing_snapshots(plan.runs, site.runs)
     if not starts_now:
         warn_of_missing_datasets(plan, site)
-    warn_of_other_results(plan.table_specs, plan.runs, site, redefined)
+    # the index under a name that is about to be replaced lists the runs of the former experiment
+    continued = [one for one in plan.table_specs if not takes_name(one.experiment)]
+    warn_of_other_results(continued, plan.runs, site)

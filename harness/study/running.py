@@ -47,7 +47,7 @@ from harness.study.datasets import ensure_datasets
 from harness.study.encoders.source_runs import refuse_unusable_sources
 from harness.study.mlflow_sync import BackgroundSync
 from harness.study.report import build_tables, find_folders, narrow_to_selected_cells
-from harness.study.targets import ResolvedStudy
+from harness.study.resolved import ResolvedStudy
 from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.inputs import needs_rescoring
@@ -152,10 +152,10 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
 def _rewrite_tables(resolved: ResolvedStudy, site: Site, say: Say, with_a_seed: set[str]) -> None:
     """Write the tables from the results so far, and announce when a table's first seed is complete."""
     tables = build_tables(resolved, Results(site.runs), PreparedDatasets())
-    folders = find_folders(resolved, resolved.profile)
+    folders = find_folders(resolved)
     for name in resolved.tables:
         table = tables[name]
-        if not table.has_results:
+        if not (table.has_results and name in folders):
             continue
         write_table(table, folders[name])
         has_a_seed = all(number.has_outcome for number in table.expected_numbers)

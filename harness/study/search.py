@@ -17,25 +17,30 @@ from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, name_
 from harness.config.experiment.labels import lower_heading, title_row, title_settings
 from harness.config.experiment.reading import find_experiment
 from harness.config.find_files import short_name
+from harness.config.settings.profile import choose_precision
 from harness.config.settings.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, pluralize
 from harness.planning.plan import ENDED_STATUSES
 from harness.planning.site import read_site
-from harness.reporting.requested import limit_seeds
 from harness.reporting.winners import describe_edges, find_winners, read_scores
 from harness.tracking.results import Results
 
 
 def recall_experiment(name: str, profile: str) -> Experiment:
-    """Return a built-in table, a saved experiment as it ran with a profile, or the final table of a saved search."""
-    experiment = find_experiment(name_owner(name)).with_setup(profile)
+    """Return a built-in table, a saved experiment, or the final table of a saved search."""
+    experiment = find_experiment(name_owner(name))
+    if experiment.is_packaged:
+        return replace(experiment, precision=choose_precision())
+    if experiment.profile not in ("", profile):
+        problem = f"{experiment.name} has the {experiment.profile} profile, not {profile}"
+        raise ConfigError(problem, f"use --profile {experiment.profile}")
     if name == name_owner(name):
         return experiment
     if experiment.search is None:
         raise ConfigError(f"there is no table {name}, because {experiment.name} is not a search")
     results = Results(read_site().runs)
-    return declare_final_table(experiment, limit_seeds(expand_experiment(experiment, profile), results), results)
+    return declare_final_table(experiment, expand_experiment(experiment, profile), results)
 
 
 def declare_final_table(experiment: Experiment, trials: TableSpec, results: Results) -> Experiment:
@@ -56,16 +61,21 @@ def declare_final_table(experiment: Experiment, trials: TableSpec, results: Resu
         name=experiment.name + FINAL_SUFFIX,
         search=None,
         row_combinations={row: (combination,) for row, combination in combinations.items()},
-        seeds=tuple(range(first_seed, first_seed + (experiment.seed_count or search.seeds))),
+        seeds=tuple(range(first_seed, first_seed + search.seeds)),
     )
-    return best.with_display(
+    best = best.with_display(
         test="chosen" if trials.snapshot_groups else "all",
         baseline=baseline.row if baseline else experiment.display.baseline,
         caption="",
         legend=(*experiment.display.legend, _describe_search(search, trials)),
         notes=(*experiment.display.notes, *describe_edges(trials, winners)),
         labels={name: text for name, text in experiment.display.labels.items() if name in labelled},
+        best={},
     )
+    places = experiment.origin.places
+    own_places = {key.removeprefix("best."): place for key, place in places.items() if key.startswith("best.")}
+    best = best.extend(experiment.display.best, own_places)
+    return best.with_display(labels={name: text for name, text in best.display.labels.items() if text})
 
 
 def _choose_winners(trials: TableSpec, results: Results) -> dict[str, str]:
@@ -134,6 +144,5 @@ def describe_later_runs(experiment: Experiment, trials: TableSpec) -> list[str]:
     if experiment.search is None:
         return []
     rows = {trials.declared[one.cell].row for one in trials.cell_seeds if one.pretraining}
-    count = experiment.seed_count or experiment.search.seeds
-    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(count, 'new seed')}"
+    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(experiment.search.seeds, 'new seed')}"
     return [f"{experiment.name}: This estimate excludes rerunning {winners}."]

@@ -14,14 +14,14 @@ import time
 import weakref
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.experiment.definition import ENCODER_KEYS, Experiment, check_experiment, format_yaml, is_method_file
+from harness.config.experiment.copies import FileCopies
+from harness.config.experiment.definition import ENCODER_KEYS, Experiment, format_yaml, is_method_file
 from harness.config.experiment.encoders import ENCODER, read_description
 from harness.config.experiment.reading import read_experiment, read_saved, read_saved_datasets, saved_names
-from harness.config.experiment.saved_state import Setup
 from harness.config.find_files import (
     EXPERIMENT_FILE,
     FILE_KEYS,
@@ -30,7 +30,6 @@ from harness.config.find_files import (
     map_values,
     read_experiment_file,
 )
-from harness.config.saving import FileCopies
 from harness.config.settings.names import ENCODER_SYNONYMS
 from harness.config.settings.recipes import list_encoders
 from harness.config.site_settings import experiments_folder, home_folder
@@ -58,7 +57,6 @@ from harness.tracking.mlflow.sqlite_file import SQLITE_PREFIX
 from harness.tracking.records import RecordError
 from harness.tracking.results import Results, read_results
 from harness.tracking.results_file import ResultsFile, write_results_file
-from harness.tracking.run_index import Index, read_all_indexes
 
 if TYPE_CHECKING:
     from harness.tracking.mlflow.client import StoredExperiment
@@ -77,9 +75,6 @@ def export_results(file: Path) -> int:
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to your results directory")
     definitions = pack_definitions(saved_names())
     results = read_results(site.runs, keys, warn=print_notice)
-    results.indexes = {}
-    for (profile, name), index in read_all_indexes(site.home).items():
-        results.indexes.setdefault(profile, {})[name] = index
     for key in keys:
         if results.record(key) is not None:
             continue
@@ -99,13 +94,11 @@ class Definition:
     Attributes:
         files: the experiment's files and encoder descriptions, decoded as Latin-1, by relative path.
         datasets: the properties of the experiment's custom datasets.
-        setups: how the experiment has run with each profile.
 
     """
 
     files: dict[str, str]
     datasets: dict[str, DatasetFacts]
-    setups: dict[str, Setup] = field(default_factory=dict)
 
 
 def pack_definitions(names: Iterable[str]) -> dict[str, str]:
@@ -144,7 +137,7 @@ def _pack_definition(experiment: Experiment) -> str:
             files |= _describe_code(experiments_folder() / experiment.name, path)
         else:
             files[path] = content.decode("latin-1")
-    return json.dumps(asdict(Definition(files, read_saved_datasets(experiment.name), experiment.origin.setups)))
+    return json.dumps(asdict(Definition(files, read_saved_datasets(experiment.name))))
 
 
 def _describe_method(file: Path) -> dict[str, Any]:
@@ -197,13 +190,10 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
         for dataset, facts in definition.datasets.items():
             if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
                 raise ValueError(f"{dataset} is not a valid dataset")
-        for setup in definition.setups.values():
-            experiment.select_seeds(setup.seed_count)
-            check_experiment(experiment.with_display(caption=setup.caption))
     except (ConfigError, ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     datasets = {one: facts for one, facts in definition.datasets.items() if facts.is_custom and not is_public(one)}
-    return experiment.with_origin(was_saved=True, files=(), setups=definition.setups), datasets
+    return experiment.with_origin(was_saved=True, is_foreign=True, files=()), datasets
 
 
 def _write_files(definition: Definition, folder: Path) -> None:
@@ -228,15 +218,6 @@ def _write_files(definition: Definition, folder: Path) -> None:
         map_values(data, (*FILE_KEYS, *ENCODER_KEYS, *_ENCODER_WORDS, "table"), check_inside)
 
 
-def _index_by_seed(stored: StoredExperiment) -> Index:
-    """Return the runs of an MLflow experiment as an index whose names have only the seed."""
-    index: Index = {}
-    for key, copy in stored.copies.items():
-        name = f":{copy.record.spec.get('seed')}"
-        index[name] = (*index.get(name, ()), key)
-    return index
-
-
 class Source:
     """External results from a results file or an MLflow store, with the definitions of their custom experiments.
 
@@ -245,16 +226,14 @@ class Source:
         results: the results in the file, or the results of the MLflow experiments passed to `select`.
         datasets: the dataset behind each name in these results: the original, a copy, or a custom dataset.
         definitions: the definitions of the custom experiments, by name.
-        unpacked: the names of the experiments that `unpack` has returned.
 
     """
 
     def __init__(self, address: str) -> None:
-        self._address = address
+        self.address = address
         self._found: list[StoredExperiment] = []
         self._stored: dict[str, StoredExperiment] | None = None
         self.datasets: dict[str, DatasetFacts] = {}
-        self.unpacked: set[str] = set()
         if "://" in address:
             from harness.tracking.mlflow.client import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
 
@@ -299,16 +278,13 @@ class Source:
             return
         chosen = [self._stored[name] for name in names if name in self._stored]
         dates = {}
-        self.results.indexes = {}
-        for stored in sorted(chosen, key=lambda one: one.defined_unix_s):
+        for stored in sorted(chosen, key=lambda one: one.last_start_unix_s):
             self.results.copies |= stored.copies
-            of_profile = self.results.indexes.setdefault(stored.tags.get("harness.profile", ""), {})
-            of_profile[stored.tags["harness.name"]] = _index_by_seed(stored)
             dates[stored.tags.get("harness.origin")] = time.strftime(
-                "%Y-%m-%d %H:%M UTC", time.gmtime(stored.defined_unix_s)
+                "%Y-%m-%d %H:%M UTC", time.gmtime(stored.last_start_unix_s)
             )
         places = "".join(f", as of {date} in {origin}" for origin, date in dates.items())
-        self.origin = escape_controls(f"Our numbers come from MLflow at {mask_address(self._address)}{places}.")
+        self.origin = escape_controls(f"Our numbers come from MLflow at {mask_address(self.address)}{places}.")
         print_notice(self.origin)
 
     def unpack(self, name: str) -> Experiment:
@@ -318,5 +294,4 @@ class Source:
         experiment, datasets = unpack_definition(name, self.definitions[name], Path(folder))
         self.datasets |= datasets
         remember_datasets(datasets)
-        self.unpacked.add(name)
         return experiment

@@ -14,15 +14,13 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.config.experiment.definition import Experiment
-from harness.config.saving import FileCopies
-from harness.config.settings.profile import choose_precision
+from harness.config.experiment.copies import FileCopies
 from harness.core.errors import ConfigError
 from harness.core.files import read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import definitions_root, use_definitions
 from harness.launch.slurm.submit import list_job_ids
-from harness.study.targets import Request, ResolvedStudy
+from harness.study.resolved import Request, ResolvedStudy, expand_request
 
 JOBS_FOLDER = "jobs"  # in HARNESS_HOME
 JOB_FILE = "job.json"
@@ -31,7 +29,7 @@ ID_PREFIX = "slurm-"  # an empty file in the job's folder is named after the id 
 
 @dataclass(frozen=True)
 class Job:
-    """The arguments of the `Study` that a job runs."""
+    """What a job runs."""
 
     request: Request
     profile: str
@@ -42,7 +40,7 @@ def write_job(resolved: ResolvedStudy, home: Path) -> Path:
     """Write the folder of a new job, and return it."""
     folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
     copies = FileCopies()
-    experiments = tuple(_freeze(copies.refer_to_copies(one, folder)) for one in resolved.request.experiments)
+    experiments = tuple(copies.refer_to_copies(one, folder) for one in resolved.request.experiments)
     job = Job(replace(resolved.request, experiments=experiments), resolved.profile, resolved.patterns)
     copies.write(folder)
     for name in ("experiments", "tables"):
@@ -54,11 +52,6 @@ def write_job(resolved: ResolvedStudy, home: Path) -> Path:
         )
     write_json(folder / JOB_FILE, asdict(job))
     return folder
-
-
-def _freeze(experiment: Experiment) -> Experiment:
-    """Fix an experiment's precision. Its table may get more seeds, because another job may finish them first."""
-    return replace(experiment, precision=choose_precision(experiment.precision)).with_origin(has_chosen_seeds=False)
 
 
 def record_submission(folder: Path, number: str) -> None:
@@ -74,12 +67,17 @@ def list_queued_jobs(home: Path) -> list[Path]:
     return list(dict.fromkeys(file.parent for file in submissions))
 
 
-@contextmanager
-def open_job(folder: Path) -> Iterator[Job]:
-    """Load the job in `folder`, and use the job's recipes, profiles and tables inside the `with` block."""
+def read_job(folder: Path) -> Job:
     try:
-        job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
+        return from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
     except (FileNotFoundError, NotADirectoryError, ValueError) as error:
         raise ConfigError(f"{folder} is not a job folder ({error})", "submit the command again") from None
+
+
+@contextmanager
+def open_job(folder: Path) -> Iterator[ResolvedStudy]:
+    """Load the study of the job in `folder`, and use the job's recipes, profiles and tables inside the `with` block."""
+    job = read_job(folder)
     with use_definitions(folder):
-        yield job
+        resolved = replace(expand_request(job.request, job.profile), patterns=job.cells)
+        yield resolved.with_finals(resolved.read_results())

@@ -156,39 +156,23 @@ def _delete_features(runs: RunsFolder, record: Record) -> None:
 
 @dataclass(frozen=True)
 class Garbage:
-    """A folder or file that can be deleted; with `files`, only these files in the folder."""
+    """A folder or file that can be deleted. `contents` names the files in it that the user should see first."""
 
     path: Path
     why: str
     bytes: int
-    files: tuple[Path, ...] = ()
+    contents: tuple[str, ...] = ()
 
     def remove(self) -> None:
-        if self.files:
-            self._remove_files()
-        elif self.path.is_dir():
+        if self.path.is_dir() and not self.path.is_symlink():
             shutil.rmtree(self.path)
         else:
             self.path.unlink()
-
-    def _remove_files(self) -> None:
-        for file in self.files:
-            file.unlink()
-        folders = {folder for file in self.files for folder in file.parents if folder.is_relative_to(self.path)}
-        for folder in sorted(folders, reverse=True):
-            if not list_folder(folder):
-                folder.rmdir()
 
 
 def measure_garbage(path: Path, why: str) -> Garbage:
     files = [file for file in (path, *path.rglob("*")) if file.is_file()]
     return Garbage(path, why, sum(file.stat().st_size for file in files))
-
-
-def measure_files(folder: Path, names: Iterable[str | Path], why: str) -> Iterator[Garbage]:
-    """Yield one entry for those of these files that a folder has, unless it has none."""
-    if files := tuple(folder / name for name in names if (folder / name).is_file()):
-        yield Garbage(folder, why, sum(file.stat().st_size for file in files), files)
 
 
 def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:

@@ -12,7 +12,6 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.settings.profile import choose_precision
 from harness.core.errors import UserError
 from harness.core.files import list_folder, read_file, write_json
 from harness.core.from_dict import from_dict
@@ -21,6 +20,7 @@ from harness.core.text import print_notice
 
 HISTORY_FOLDER = "history"  # in HARNESS_HOME, with a file PROFILE/EXPERIMENT.json
 _LEASES_FOLDER = ".running"  # in the history folder; a lease for each command that is running
+_USED_SUFFIX = ".used"  # beside a lease, an empty file is named after each experiment of the command
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,30 +44,26 @@ class HistoryEntry:
     job: str = ""
 
 
-def history_file(home: Path, profile: str, name: str) -> Path:
-    return home / HISTORY_FOLDER / profile / f"{name}.json"
-
-
 def read_history(home: Path, name: str = "*") -> list[HistoryEntry]:
     """Return the entries of all experiments or of one experiment, the most recent first."""
     entries = []
     for file in (home / HISTORY_FOLDER).glob(f"*/{name}.json"):
         with suppress(FileNotFoundError, RecursionError, ValueError):  # the next run replaces a damaged file
-            entries.append(from_dict(HistoryEntry, json.loads(read_file(file))))
+            entry = from_dict(HistoryEntry, json.loads(read_file(file)))
+            entries.append(replace(entry, name=file.stem))  # `--replace` renames the file
     entries = [entry for entry in entries if 0 < entry.unix_s < 1e10]
     return sorted(entries, key=lambda entry: entry.unix_s, reverse=True)
 
 
 def add_to_history(home: Path, table_spec: TableSpec, command: str, *, lease: str = "", job: str = "") -> None:
     """Record that a command runs or submits an experiment. A job has no command of its own."""
-    earlier = read_history(home, table_spec.name)
-    earlier.sort(key=lambda entry: entry.profile != table_spec.profile)
+    earlier = [entry for entry in read_history(home, table_spec.name) if entry.profile == table_spec.profile]
     entry = HistoryEntry(
         name=table_spec.name,
         profile=table_spec.profile,
         unix_s=time.time(),
         commands=(command,) if command else (),
-        precision=choose_precision(table_spec.experiment.precision),
+        precision=table_spec.experiment.precision,
         lease=lease,
         job=job,
     )
@@ -83,7 +79,9 @@ def record_command(home: Path, table_specs: Sequence[TableSpec], command: str) -
     lease = uuid.uuid4().hex
     with ExitStack() as stack:
         with suppress(OSError):  # `_write_entry` warns if the history cannot be written
-            stack.enter_context(hold_lease(home / HISTORY_FOLDER / _LEASES_FOLDER / lease))
+            holder = stack.enter_context(hold_lease(home / HISTORY_FOLDER / _LEASES_FOLDER / lease))
+            for table_spec in table_specs:
+                (holder / f"{table_spec.name}{_USED_SUFFIX}").touch()
             _delete_abandoned_leases(home)
         for table_spec in table_specs:
             add_to_history(home, table_spec, command, lease=lease)
@@ -97,6 +95,12 @@ def record_command(home: Path, table_specs: Sequence[TableSpec], command: str) -
 
 def is_running(home: Path, entry: HistoryEntry) -> bool:
     return bool(entry.lease) and _has_holder(home / HISTORY_FOLDER / _LEASES_FOLDER / entry.lease)
+
+
+def is_in_use(home: Path, name: str) -> bool:
+    """Return whether a command is running an experiment."""
+    marks = (home / HISTORY_FOLDER / _LEASES_FOLDER).glob(f"*/*/{name}{_USED_SUFFIX}")
+    return not all(seems_abandoned(mark.parent) for mark in marks)
 
 
 def _has_holder(lock: Path) -> bool:
@@ -117,7 +121,7 @@ def _release_entries(home: Path, lease: str) -> None:
 
 
 def _write_entry(home: Path, entry: HistoryEntry) -> None:
-    file = history_file(home, entry.profile, entry.name)
+    file = home / HISTORY_FOLDER / entry.profile / f"{entry.name}.json"
     try:
         write_json(file, asdict(entry))
     except OSError as error:

@@ -16,7 +16,6 @@ from harness.specs.kinds import parse_spec
 from harness.tracking.accepted_code import add_acceptances
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.records import FINISHED_STATES, MetricPoint, Record, RecordError, RunsFolder
-from harness.tracking.run_index import Index, read_index
 
 DEFINITION_FILE = "definition.json"  # the artifact from which `--from` reads a custom experiment
 
@@ -45,7 +44,6 @@ class Results:
 
     Attributes:
         uri: the MLflow URI from which the `copies` came; empty if MLflow was not queried or did not respond.
-        indexes: without a runs folder, the runs of each experiment by profile and name; None if they are unknown.
         unreadable: the keys of the runs whose records were found to be corrupt or inaccessible.
 
     """
@@ -54,16 +52,9 @@ class Results:
         self.runs = runs
         self.copies: dict[str, Copy] = {}
         self.uri = uri
-        self.indexes: dict[str, dict[str, Index]] | None = None
         self.unreadable: set[str] = set()
         self._local_records: dict[str, Record | None] = {}
         self._check = InputCheck(self.record, runs.datasets if runs else None)
-
-    def read_index(self, profile: str, name: str) -> Index | None:
-        """Return the runs that an experiment has started with a profile; None if these results do not tell."""
-        if self.runs:
-            return read_index(self.runs.path.parent, profile, name)
-        return None if self.indexes is None else self.indexes.get(profile, {}).get(name, {})
 
     def read_record(self, key: str, warn: Callable[[str], None] = lambda _: None) -> Record | None:
         """Return the record of a run from the folder of runs, without looking at MLflow's copies."""

@@ -27,7 +27,6 @@ from harness.core.version import VERSION
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricPoint, Record
 from harness.tracking.results import Results
-from harness.tracking.run_index import Index
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
 _HEADER_FIELDS = {"form": int, "commit": str, "versions": dict, "definitions": dict, "runs": dict}
@@ -47,10 +46,6 @@ class ResultsFile(Results):
         self.versions: dict[str, str] = raw["versions"]  # the harness version at each commit, or "" if unknown
         self._runs: dict[str, dict[str, Any]] = raw["runs"]
         self._definitions: dict[str, dict[str, str]] = raw["definitions"]
-        try:
-            self.indexes = from_dict(dict[str, dict[str, Index]], raw["indexes"]) if "indexes" in raw else None
-        except StructureError as error:
-            raise ConfigError(f"{display_path(path)}: indexes.{error}; export the results again") from None
 
     def definitions(self) -> dict[str, str]:
         return {name: definition["text"] for name, definition in self._definitions.items()}
@@ -113,8 +108,6 @@ def write_results_file(
     versions = {one: _find_version(one, commit) for one in commits}
     head: dict[str, Any] = {"form": FORMAT_VERSION, "commit": commit, "versions": versions}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
-    if results.indexes is not None:
-        head["indexes"] = results.indexes
 
     with open_durably(path) as file:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)

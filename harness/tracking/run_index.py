@@ -1,8 +1,7 @@
 """Index the run keys that each experiment has used with each profile.
 
 A table finds its runs by key, so after a setting has changed, earlier results can be found only through this index.
-The index also provides run names without planning a table. `harness clean` reads from it which runs an experiment
-has started. No result depends on it.
+The index also provides run names without planning a table. No table depends on it.
 """
 
 from __future__ import annotations
@@ -72,13 +71,6 @@ def list_profiles_with_runs(home: Path, runs: RunsFolder, experiment: str, besid
             if any(runs.read_all([key]) for key in keys):
                 profiles.append(folder.name)
     return profiles
-
-
-def has_replaced_cells(home: Path, table_spec: TableSpec) -> bool:
-    """Return whether an experiment has been redefined with other cells, but not run with this profile since."""
-    indexed = {name.rpartition(":")[0] for name in read_index(home, table_spec.profile, table_spec.name)}
-    cells = set(table_spec.cells)
-    return bool(indexed - cells and cells - indexed)
 
 
 def list_keys(index: Index) -> set[str]:

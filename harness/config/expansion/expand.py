@@ -26,7 +26,7 @@ from harness.config.experiment.encoders import read_description
 from harness.config.experiment.reading import find_experiment
 from harness.config.settings.layers import list_values
 from harness.config.settings.names import EVALUATION_PREFIX
-from harness.config.settings.profile import Profile
+from harness.config.settings.profile import Profile, choose_precision
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import EncoderSpec, RunSpec, replace_settings
@@ -56,7 +56,8 @@ def expand_experiment(
     cells = vary_rows(experiment, rows, find_key)
     cells = check_effects(experiment, [*cells, *repeat_evaluations(experiment, cells)], resolver)[: len(cells)]
     refuse_ineffective_grids(experiment, cells)
-    seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
+    usual_seeds = len(read_table(experiment.table).seeds if experiment.table else experiment.seeds)
+    seeds_declared = max(min(one.seeds or usual_seeds, usual_seeds) for one in cells)
     wants_untrained = profile_file.untrained or experiment.values == "recipe"
     if wants_untrained and NO_EVALUATION not in experiment.evaluations and (cell is None or is_before_training(cell)):
         cells += filter(None, [_declare_untrained(experiment, cells, resolver)])
@@ -66,9 +67,9 @@ def expand_experiment(
         if cell not in names:
             raise ConfigError(f"table {experiment.id}: {unknown_name_message(cell, names, 'cell')}")
         cells = [cells[names.index(cell)]]
-        seeds_declared = cells[0].seeds or len(experiment.seeds)
+        seeds_declared = cells[0].seeds or usual_seeds
 
-    seeds = tuple(dict.fromkeys((*experiment.select_seeds(experiment.seed_count), *sorted(also))))
+    seeds = tuple(dict.fromkeys((*experiment.seeds, *sorted(also))))
     cell_seeds: list[CellSeed] = []
     for one in cells:
         cell_seeds += _expand_cell(one, seeds, experiment, resolver)
@@ -96,8 +97,11 @@ def expand_table(
     table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
 ) -> TableSpec:
     """Look up a built-in table or a saved experiment by name, and return its runs."""
-    experiment = replace(find_experiment(table), seed_count=seeds)
-    return expand_experiment(experiment.with_setup(profile), profile, cell, also)
+    experiment = find_experiment(table)
+    experiment = replace(experiment, precision=choose_precision(experiment.precision))
+    if seeds is not None:
+        experiment = experiment.with_seed_count(seeds)
+    return expand_experiment(experiment, profile, cell, also)
 
 
 def declared_cell_ids(table: str) -> tuple[str, ...]:
@@ -223,9 +227,8 @@ def _assign_seeds(cell: DeclaredCell, spec: EncoderSpec, seeds: Sequence[int], e
         return [_Seed(seed, spec.with_seed(0), seed) for seed in seeds]
     if not runs:
         return [_Seed(seed, spec.with_seed(seed), 0) for seed in seeds]
-    requested = experiment.select_seeds(experiment.seed_count)
-    finished = [seed for seed in runs if seed >= requested[0]] or list(runs)
-    count = min(len(seeds), len(requested))
+    finished = [seed for seed in runs if seed >= experiment.seeds[0]] or list(runs)
+    count = min(len(seeds), len(experiment.seeds))
     return [_Seed(seed, replace_settings(spec, run=runs[seed]), 0) for seed in finished[:count]]
 
 

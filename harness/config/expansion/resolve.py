@@ -30,7 +30,7 @@ from harness.config.settings.layers import (
     nest_values,
 )
 from harness.config.settings.names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS_KEYS, suggest_settings
-from harness.config.settings.profile import Profile, choose_precision
+from harness.config.settings.profile import Profile
 from harness.config.settings.recipes import read_kind
 from harness.config.settings.training_length import follow_training_length
 from harness.config.site_settings import data_folder
@@ -97,7 +97,7 @@ class Resolver:
     def __init__(self, experiment: Experiment, profile: Profile) -> None:
         self.profile = profile
         self._reader = StackReader(experiment)
-        self._precision = choose_precision(experiment.precision)
+        self._precision = experiment.precision
         self._runs: dict[str, ResolvedRun] = {}
 
     def resolve(self, cell: DeclaredCell) -> ResolvedCell:

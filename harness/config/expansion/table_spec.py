@@ -151,7 +151,7 @@ class TableSpec:
         seeds: the seeds that are used; the user can request fewer or more seeds than the table declares.
         cells: the ids of the cells in the order of the table's file. The cell `untrained`, which a profile can add, is
             last.
-        seeds_declared: the largest number of seeds that any cell declares.
+        seeds_declared: the largest number of seeds that any cell has in the paper's table, if there is one.
         rows: the row ids before the grid is applied, in declaration order.
         declared: the declaration of each cell, by its id.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
@@ -160,7 +160,6 @@ class TableSpec:
         stops_early: whether the cells are the trials of a search with early stopping.
         unscaled_cells: the cells with a standalone custom recipe, which the profile does not scale down.
         paper_names: the cell names from the layout of a built-in table, filled in by `add_paper_names`.
-        only_shown: the keys of the unfinished evaluations of seeds that only an earlier command has asked for.
 
     """
 
@@ -178,7 +177,6 @@ class TableSpec:
     stops_early: bool = False
     unscaled_cells: tuple[str, ...] = ()
     paper_names: Mapping[str, str] = field(default_factory=dict)
-    only_shown: frozenset[str] = frozenset()
 
     @property
     def name(self) -> str:

@@ -119,7 +119,7 @@ def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
     first_use: dict[str, str] = {}
     for key, entry in entries:
         where = experiment.where(key)
-        _check_entry(entry, len(experiment.seeds), where)
+        _check_entry(entry, where)
         for name, combination in _expand_grid(entry, where):
             if not _CELL_ID.fullmatch(name):
                 raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
@@ -131,9 +131,9 @@ def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
             yield _declare_cell(experiment, replace(entry, id=name), key, combination)
 
 
-def _check_entry(entry: CellEntry, table_seeds: int, where: str) -> None:
-    if entry.seeds is not None and not 1 <= entry.seeds <= table_seeds:
-        raise ConfigError(f"{where}: seeds: must be 1 to {table_seeds}, as in the table, not {entry.seeds}")
+def _check_entry(entry: CellEntry, where: str) -> None:
+    if entry.seeds is not None and entry.seeds < 1:
+        raise ConfigError(f"{where}: seeds: must be at least 1, not {entry.seeds}")
     changes_training = any(not name.startswith(EVALUATION_PREFIX) for name in (*entry.set, *entry.grid))
     if (entry.untrained or entry.imported) and (changes_training or entry.method):
         kind = "untrained" if entry.untrained else "imported"

@@ -11,8 +11,7 @@ from typing import Any, Literal
 
 import yaml
 
-from harness.config.experiment.display import Display
-from harness.config.experiment.saved_state import Setup, hash_settings
+from harness.config.experiment.display import DISPLAY_OPTIONS, Display
 from harness.config.find_files import (
     USUAL_RECIPES,
     experiment_file_names,
@@ -23,7 +22,8 @@ from harness.config.find_files import (
 )
 from harness.config.find_methods import BUILT_IN_METHODS, list_methods
 from harness.config.settings.layers import DATASET, Stated, make_layer, spell_out
-from harness.config.settings.names import EVALUATION_PREFIX
+from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
+from harness.config.settings.profile import DEFAULT_PRECISION, SELECTABLE_PRECISIONS
 from harness.config.settings.search import SearchConfig, list_trials
 from harness.config.yaml_document import YamlDocument, find_nearest_key
 from harness.core.errors import ConfigError
@@ -59,7 +59,7 @@ class CellEntry:
         evaluation: overrides the table's evaluation; `none` if the cell only shows training metrics.
         untrained: whether to evaluate the recipe's encoder with its initial weights, without training it.
         imported: a trained encoder, which is evaluated instead of training the recipe.
-        seeds: the number of seeds to use, starting with the table's first seed; None for all seeds.
+        seeds: the most seeds to use, starting with the table's first seed; None for all seeds.
         method: `byol`, `simclr`, or the Python file of a custom method, which changes the recipe.
 
     """
@@ -83,25 +83,21 @@ class Origin:
     Attributes:
         places: the file and line, or the option, that each dotted key comes from.
         files: the paths of the user's files that declare the experiment.
-        was_saved: whether the experiment was loaded by name from the saved experiments.
+        was_saved: whether the experiment was loaded by name from the saved experiments, or derived from one.
+        is_foreign: whether it was loaded from a results file or from MLflow, which have none of its Python files.
         imports: the encoders that the user's recipes name, once they have been imported.
         words: what the user has called each setting, such as `tau` for `objective.tau_base`.
-        command: a hash of the target and the options that define the experiment.
-        default_name: the name that the command gives its experiment; empty if the user has named the experiment.
-        has_chosen_seeds: whether the command states the number of seeds.
-        setups: how a saved experiment has run with each profile; the most recent is last.
+        digest: the result of `hash_experiment` when the experiment was loaded or resolved.
 
     """
 
     places: dict[str, str] = field(default_factory=dict)
     files: tuple[str, ...] = ()
     was_saved: bool = False
+    is_foreign: bool = False
     imports: Imports = field(default_factory=dict)
     words: dict[str, str] = field(default_factory=dict)
-    command: str = ""
-    default_name: str = ""
-    has_chosen_seeds: bool = False
-    setups: dict[str, Setup] = field(default_factory=dict)
+    digest: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -112,8 +108,9 @@ class Experiment:
     the given settings. Evaluation settings have the prefix `evaluate.`.
 
     Attributes:
-        name: the name used in commands and output files; defaults to the file name.
+        name: the name used in commands and output files. By default, it is derived from the other keys.
         table: the id of the paper's table whose layout and numbers apply.
+        profile, precision: the scale of the runs, and the precision that replaces bfloat16.
         recipe, evaluate: a name in experiments/recipes or experiments/evaluations, or a path. `evaluate` may also be
             `none` or a list. The first evaluation is used for model selection, and the others add columns.
         seeds: a list of seeds. A file may give the number of seeds instead.
@@ -129,18 +126,19 @@ class Experiment:
         values: `profile` lets the profile scale down recipes and cells; `recipe` uses them unchanged.
         search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
         snapshot_every: the number of epochs between two snapshots of each pretraining run's encoder; 0 for none.
+            It selects work, and is not saved.
         custom_cells: maps the BYOL cells that are copied for `methods` and `encoders` to their new ids, cheapest first.
             A trailing `*` matches the rest of an id, and `{custom}` is replaced by the encoder or method.
         custom_needs_method: whether `custom_cells` vary the pretraining, so that a trained encoder cannot be added.
         custom_fixed: the settings that a custom row cannot change, in addition to the dataset and the epochs.
-        seed_count: the number of seeds to run; for a search, of its final table. None for the default.
-        precision: what replaces bfloat16 unless HARNESS_PRECISION is set. Like `seed_count`, it is not in the file.
         display, origin: how the results are shown, and where the experiment came from.
 
     """
 
     name: str = ""
     table: str = ""
+    profile: str = ""
+    precision: str = DEFAULT_PRECISION
     recipe: str = ""
     evaluate: str | tuple[str, ...] = DEFAULT_EVALUATION
     seeds: tuple[int, ...] = (0,)
@@ -160,8 +158,6 @@ class Experiment:
     custom_cells: dict[str, str] = field(default_factory=dict)
     custom_needs_method: bool = False
     custom_fixed: tuple[str, ...] = ()
-    seed_count: int | None = field(default=None, compare=False)
-    precision: str = field(default="bfloat16", compare=False)
     display: Display = field(default_factory=Display)
     origin: Origin = field(default_factory=Origin, compare=False, repr=False)
 
@@ -174,6 +170,11 @@ class Experiment:
     def is_packaged(self) -> bool:
         """Return whether this is an unmodified built-in table, which need not be saved."""
         return self.name == f"table{self.table}"
+
+    @property
+    def states_seeds(self) -> bool:
+        """Return whether the command has chosen the number of seeds."""
+        return self.where("seeds") == "--seeds"
 
     @property
     def has_runs(self) -> bool:
@@ -232,31 +233,9 @@ class Experiment:
         origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
         pointer = f"The test result of each method's best trial is in the table {self.name}{FINAL_SUFFIX}."
         # the other evaluations are run only for the best trials
-        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired, seed_count=None)
+        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired)
         sweep = sweep.with_display(test="none", legend=(*self.display.legend, pointer))
-        return sweep.with_origin(places=self.origin.places | origins, has_chosen_seeds=False)
-
-    def with_setup(self, profile: str) -> Experiment:
-        """Return a saved experiment with the precision, seeds and caption that it had with a profile.
-
-        With a new profile, it keeps only the seeds that were added to it.
-        """
-        setups = self.origin.setups
-        if not setups:
-            return self
-        setup = setups.get(profile) or list(setups.values())[-1]
-        if profile not in setups and self.values != "recipe":
-            declared = self.search.seeds if self.search else len(self.seeds)
-            added = setup.seed_count if setup.seed_count > declared else None
-            return replace(self, seed_count=self.seed_count or added)
-        recalled = replace(self, precision=setup.precision, seed_count=self.seed_count or setup.seed_count)
-        return recalled if "caption" in self.origin.places else recalled.with_display(caption=setup.caption)
-
-    def replace_captions(self, caption: str) -> Experiment:
-        """Return an experiment that has this caption with the profiles that it has run with, and otherwise none."""
-        setups = {profile: replace(setup, caption=caption) for profile, setup in self.origin.setups.items()}
-        places = {key: place for key, place in self.origin.places.items() if key != "caption"}
-        return self.with_display(caption="").with_origin(setups=setups, places=places)
+        return sweep.with_origin(places=self.origin.places | origins)
 
     def with_display(self, **changes: Any) -> Experiment:
         return replace(self, display=replace(self.display, **changes))
@@ -279,21 +258,25 @@ class Experiment:
         plain = data | data["display"]
         return self.with_keys(_parse_keys(convert({key: plain[key] for key in self.list_keys()})))
 
-    def select_seeds(self, count: int | None) -> tuple[int, ...]:
-        """Return the first `count` seeds, continuing after the largest seed if there are too few."""
-        if count is None:
-            return self.seeds
+    def with_seed_count(self, count: int) -> Experiment:
+        """Return an experiment with its first `count` seeds, continuing after the largest seed if there are too few.
+
+        In a search, the count applies to the final table.
+        """
         if not (isinstance(count, int) and 1 <= count <= MAX_SEEDS):
             raise ConfigError(f"SEEDS={count}: must be 1 to {MAX_SEEDS}")
-        return (*self.seeds, *range(max(self.seeds) + 1, max(self.seeds) + count))[:count]
+        if self.search:
+            return replace(self, search=replace(self.search, seeds=count))
+        following = range(max(self.seeds) + 1, max(self.seeds) + count)
+        return replace(self, seeds=(*self.seeds, *following)[:count])
 
     def where(self, key: str) -> str:
         """Return the origin (file and line, or option) of a dotted key or of its nearest enclosing section."""
         return self.origin.places.get(find_nearest_key(key, self.origin.places), self.name)
 
     def spell(self, setting: str) -> str:
-        """Return a setting's name as the user wrote it."""
-        return self.origin.words.get(setting, setting)
+        """Return a setting's name as the user wrote it, or else its short name."""
+        return self.origin.words.get(setting) or shorten_name(setting)
 
     def find_place(self, setting: str) -> str:
         """Return the dotted key under which the experiment has a setting, such as `grid.objective.beta`."""
@@ -313,7 +296,6 @@ class Experiment:
         """Merge the keys of a file into the experiment: append rows and notes, and update mappings.
 
         A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
-        A caption is not inherited by other runs than those that it describes.
         """
         located = self.with_origin(places={**self.origin.places, **origins})  # so that errors name the changed lines
         known = self.list_keys()
@@ -341,11 +323,7 @@ class Experiment:
 
         earlier = kept.list_keys()
         merged = kept.with_keys({key: _merge_values(key, earlier[key], parsed[key]) for key in changes})
-        merged = merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
-        may_inherit = "caption" not in changes and (self.display.caption or self.origin.setups)
-        if may_inherit and hash_settings(merged.list_keys()) != hash_settings(known):
-            return merged.replace_captions("")
-        return merged
+        return merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
 
     def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
         """Return the experiment without the settings that now belong to other sections, such as `grid`."""
@@ -376,6 +354,8 @@ class Experiment:
         base = find_base(self) or Experiment()
         data: dict[str, Any] = {"extends": base.name} if base.name else {}
         data |= _list_changed(replace(self, cells=base.cells).list_keys(), base.list_keys())
+        if base.name:  # otherwise the profile would choose their number
+            data["seeds"] = self.seeds
         if further_cells := self.cells[len(base.cells) :]:
             data["cells"] = [_list_changed(vars(cell), vars(CellEntry(id=""))) for cell in further_cells]
         if any(_find_overridden(self, cell) for cell in further_cells):
@@ -472,6 +452,8 @@ def check_experiment(experiment: Experiment) -> None:
         raise experiment.error("", "is not an experiment; add `recipe`, `methods`, `encoders`, `cells` or `extends`")
     if (experiment.table or experiment.custom_cells) and not experiment.cells:
         raise experiment.error("cells", "must declare at least one cell")
+    if experiment.precision not in SELECTABLE_PRECISIONS:
+        raise experiment.error("precision", f"must be one of {', '.join(SELECTABLE_PRECISIONS)}")
     _check_evaluations(experiment)
     _check_search(experiment)
     if experiment.display.published and not experiment.display.source:
@@ -490,13 +472,24 @@ def _check_evaluations(experiment: Experiment) -> None:
 
 def _check_search(experiment: Experiment) -> None:
     if experiment.search is None:
+        if experiment.display.best:
+            raise experiment.error("best", "applies only to the final table of a search; leave it out")
         return
+    for key in experiment.display.best:
+        if key not in DISPLAY_OPTIONS:
+            raise experiment.error(f"best.{key}", unknown_name_message(key, DISPLAY_OPTIONS))
+    try:
+        from_dict(Display, experiment.display.best)
+    except StructureError as error:
+        raise experiment.error(f"best.{error.key}", error.problem) from None
     for key in ("grid", "paired", "row_combinations"):
         if getattr(experiment, key):
             raise experiment.error(key, "cannot be combined with a search; pass these values with --over too")
     if not 1 <= experiment.search.trials <= MAX_TRIALS:
         where = experiment.where("search.trials")
         raise ConfigError(f"{where}: a search has 1 to {MAX_TRIALS} trials, not {experiment.search.trials}")
+    if not 1 <= experiment.search.seeds <= MAX_SEEDS:
+        raise experiment.error("search.seeds", f"must be 1 to {MAX_SEEDS}")
 
 
 def _check_texts(experiment: Experiment) -> None:

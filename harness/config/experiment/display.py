@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Any, Literal
 
 from harness.specs.metric_names import read_metric_name
 
@@ -28,6 +28,7 @@ class Display:
         wide: whether the table spans both columns of a two-column paper.
         legend, notes: lines to print below the table, and lines for the notes file.
         published, source: each cell's published test result (or several, by metric), and the source of these results.
+        best: in a search, the values of `DISPLAY_OPTIONS` that apply only to its final table.
 
     """
 
@@ -45,6 +46,7 @@ class Display:
     notes: tuple[str, ...] = ()
     published: dict[str, float | dict[str, float]] = field(default_factory=dict)
     source: str = ""
+    best: dict[str, Any] = field(default_factory=dict)
 
     @property
     def added_metrics(self) -> tuple[str, ...]:
@@ -56,4 +58,6 @@ class Display:
         """Return the user's labels, legend and caption, by dotted key."""
         texts = {f"labels.{name}": text for name, text in self.labels.items()}
         texts |= {f"legend[{number}]": line for number, line in enumerate(self.legend)}
+        if self.best:
+            texts |= {f"best.{key}": text for key, text in Display(**self.best).texts.items()}
         return texts | {"caption": self.caption}

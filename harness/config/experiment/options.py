@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
@@ -16,17 +16,20 @@ from harness.config.experiment.definition import (
     check_experiment,
     check_experiment_name,
     find_recipe,
+    read_table,
 )
+from harness.config.experiment.display import DISPLAY_OPTIONS
 from harness.config.experiment.encoders import count_finished_seeds
-from harness.config.experiment.naming import INCIDENTAL_KEYS, is_default_name, sign_command
 from harness.config.experiment.reading import describe_scope
 from harness.config.find_files import (
     experiment_file_names,
     is_file_name,
+    is_in_our_files,
     locate_files,
 )
 from harness.config.find_methods import list_methods, resolve_short_names
 from harness.config.settings.names import EVALUATION_PREFIX, NameResolver, check_shorthand, takes_list
+from harness.config.settings.profile import read_profile
 from harness.config.settings.search import parse_search_space
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
@@ -117,25 +120,10 @@ def parse_options(options: Mapping[str, Any]) -> dict[str, Any]:
     return dict(locate_files(changes, Path()))
 
 
-@dataclass(frozen=True)
-class Command:
-    """The options of a command before any file is imported, with the full names of settings and the user's words."""
-
-    changes: dict[str, Any]
-    words: dict[str, str]
-    profile: str = ""  # only if the options name our own runs, which are other runs with another profile
-
-    def select(self, keys: Iterable[str]) -> Command:
-        return replace(self, changes={key: self.changes[key] for key in keys})
-
-    def sign(self, target: Experiment) -> Experiment:
-        """Return a target that records this command, from which its default name is derived."""
-        changes = self.changes | ({"profile": self.profile} if self.profile else {})
-        return sign_command(target, changes).with_origin(words=target.origin.words | self.words)
-
-
-def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]) -> Command:
-    """Expand the setting names in the result of `parse_options` to their full names in these targets.
+def use_full_names(
+    changes: Mapping[str, Any], targets: Sequence[Experiment], shorthands: Mapping[str, str]
+) -> tuple[dict[str, Any], dict[str, str]]:
+    """Expand the setting names in the result of `parse_options`, and also return what the user has called each.
 
     `shorthands` has the user's words for each setting that was given without `--set` or `--grid`, such as `--lr 0.1`.
     """
@@ -152,7 +140,7 @@ def use_full_names(changes: Mapping[str, Any], targets: Sequence[Experiment], sh
             # in an explicit grid, `evaluate.lr=0.1,0.3` clearly gives each probe one learning rate
             if takes_list(name, scope) and (word in shorthands or not name.startswith(EVALUATION_PREFIX)):
                 _require_lists(word, values, shorthands.get(word, f"--{section}"))
-    return Command(resolved, resolver.words)
+    return resolved, resolver.words
 
 
 def _require_lists(word: str, values: Any, where: str) -> None:
@@ -163,66 +151,69 @@ def _require_lists(word: str, values: Any, where: str) -> None:
         raise ConfigError(f"{where}: the value of {word} is a list", remedy)
 
 
+def changes_runs(changes: Mapping[str, Any]) -> bool:
+    """Return whether options change more than the number of seeds, the snapshots and how results are displayed."""
+    return bool(changes.keys() - {"seeds", "snapshot_every", *DISPLAY_OPTIONS})
+
+
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
-    """Apply the result of `parse_options` to a target. Only a saved experiment keeps its name when modified."""
+    """Apply the result of `parse_options` to a target. A table of the papers loses its name if its runs change."""
     changes = dict(changes)
     count = changes.pop("seeds", None)
     first_seed = changes.pop("first_seed", None)
-    origins = _name_options(changes)
-    if first_seed is not None:
-        if first_seed < 0:
-            raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
-        shifted = [first_seed + seed for seed in range(len(target.seeds))]
-        if tuple(shifted) != target.seeds:
-            changes["seeds"] = shifted
     if target.origin.was_saved and not target.cells and "methods" in changes:
         added = [find_recipe(method, target.recipe) for method in changes["methods"]]
         if target.recipe not in added:  # adding a method must not remove the recipe's row
             target = replace(target, methods=target.trained_methods)
+    if target.is_packaged and (first_seed not in (None, target.seeds[0]) or changes_runs(changes)):
+        target = replace(target, name="")
+
+    origins = _name_options(changes)
+    if "best" in changes:
+        origins |= {f"best.{key}": option for key, option in _name_options(changes["best"]).items()}
+        labels = target.display.best.get("labels", {}) | changes["best"].get("labels", {})
+        changes["best"] = changes["best"] | ({"labels": labels} if labels else {})
     experiment = target.extend(changes, origins)
-    labels = experiment.display.labels
-    experiment = experiment.with_display(labels={name: text for name, text in labels.items() if text})
-    if count is not None:
-        experiment.select_seeds(count)  # validates the count
-        experiment = replace(experiment, seed_count=count).with_origin(has_chosen_seeds=True)
-    if "encoders" in changes and first_seed is None:
+    labels = {name: text for name, text in experiment.display.labels.items() if text}
+    experiment = replace(experiment, set=dict(sorted(experiment.set.items()))).with_display(labels=labels)
+    experiment = _choose_seeds(experiment, count, first_seed)
+    if "encoders" in changes and count is None and first_seed is None:
         experiment = use_finished_seeds(experiment)
+
     if experiment.search:
         parse_search_space(experiment.search.over)
-    if changes or not target.name:
-        experiment = _name_experiment(target, experiment, changes)
+    if target.has_runs or not target.table:  # a table of settings has no runs
+        check_experiment(experiment)
+    if "name" in changes:
+        check_experiment_name(experiment)
     return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
 
 
-def _name_experiment(target: Experiment, changed: Experiment, changes: Mapping[str, Any]) -> Experiment:
-    """Validate a modified target, and give it the name of its command unless its runs are unchanged."""
-    if target.has_runs or not target.table:  # a table of settings has no runs
-        check_experiment(changed)
-    is_same = changes.keys() <= set(INCIDENTAL_KEYS)
-    if changes.get("name"):
-        changed = changed.with_origin(default_name="")
-    elif target.is_packaged and is_same and "seeds" not in changes:
-        return changed
-    elif target.is_packaged or not (target.origin.was_saved or (is_same and target.name)):
-        changed = replace(changed, name=changed.origin.default_name)
-    elif is_default_name(target.name, target.origin.command) and _replaces_values(target, changed):
-        raise ConfigError(f"the name {target.name} states a value that these options replace", "add --name")
-    check_experiment_name(changed)
-    return changed
+def _choose_seeds(experiment: Experiment, count: int | None, first: int | None) -> Experiment:
+    if first is not None and first != experiment.seeds[0]:
+        if first < 0:
+            raise ConfigError(f"--first-seed: must be 0 or more, not {first}")
+        experiment = replace(experiment, seeds=tuple(range(first, first + len(experiment.seeds))))
+    if count is None:
+        return experiment
+    places = experiment.origin.places | {"search.seeds" if experiment.search else "seeds": "--seeds"}
+    return experiment.with_seed_count(count).with_origin(places=places)
 
 
-def _replaces_values(target: Experiment, changed: Experiment) -> bool:
-    data = [(target.data, changed.data), (target.evaluate_on, changed.evaluate_on)]
-    values = [(value, changed.set.get(name)) for name, value in target.set.items()]
-    return any(old not in (None, new) for old, new in (*data, *values))
+def use_default_seeds(experiment: Experiment, profile: str) -> Experiment:
+    """Give a table of the papers, changed or not, the profile's number of seeds, unless the user states the seeds."""
+    count = read_profile(profile).seeds
+    is_usual = experiment.table and is_in_our_files(experiment.where("seeds"))
+    if count and is_usual and experiment.seeds == read_table(experiment.table).seeds:
+        return replace(experiment, seeds=experiment.seeds[:count])
+    return experiment
 
 
 def use_finished_seeds(experiment: Experiment) -> Experiment:
     """Give an experiment that only evaluates our runs as many seeds as these runs have."""
     if experiment.table or experiment.cells or experiment.trained_methods or experiment.search:
         return experiment
-    count = max(len(experiment.seeds), count_finished_seeds(experiment.encoders))
-    return replace(experiment, seeds=experiment.select_seeds(count))
+    return experiment.with_seed_count(max(len(experiment.seeds), count_finished_seeds(experiment.encoders)))
 
 
 def choose_probe(experiment: Experiment) -> Experiment:

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from harness.config.experiment.copies import hash_experiment
 from harness.config.experiment.definition import (
     CUSTOM_DATA_EVALUATION,
     DEFAULT_RECIPE,
@@ -22,12 +23,10 @@ from harness.config.experiment.definition import (
     check_experiment,
     check_experiment_name,
     find_recipe,
-    is_reserved_name,
     list_origins,
     read_table,
     refuse_overridden_cells,
 )
-from harness.config.experiment.saved_state import hash_settings, read_state
 from harness.config.find_files import (
     EXPERIMENT_FILE,
     check_encoder_word,
@@ -35,8 +34,6 @@ from harness.config.find_files import (
     is_file_name,
     map_values,
     read_experiment_file,
-    read_user_file,
-    short_name,
 )
 from harness.config.find_methods import resolve_short_names
 from harness.config.settings.names import NameResolver, Scope
@@ -88,6 +85,7 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
         raise document.error("extends", "the experiment would extend itself")
     else:
         base = read_experiment(Path(parent), [*extending, document.path])
+        base = base.with_display(caption="")  # like the name, it describes only that file
 
     data = resolve_short_names(data)
     origins = list_origins(document)
@@ -97,12 +95,11 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     is_saved = path.parent.parent == experiments_folder()
     if not is_saved:  # a saved experiment already refers to encoders and datasets by name
         data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(locate_input, document))
-    stem = short_name(path)
-    default_name = f"my-{stem}" if is_reserved_name(stem) else stem
-    experiment = base.extend({"name": default_name, **data}, resolver.origins)
+    experiment = replace(base, name="").extend(data, resolver.origins)
     experiment = experiment.with_origin(words=base.origin.words | resolver.words)
     check_experiment(experiment)
-    check_experiment_name(experiment)
+    if experiment.name:
+        check_experiment_name(experiment)
     if overrides_cells is not True:
         refuse_overridden_cells(experiment, len(base.cells))
     if is_saved:
@@ -138,26 +135,16 @@ def find_saved_file(name: str) -> Path | None:
 
 
 def read_saved(name: str) -> Experiment | None:
-    """Return the experiment saved under a name, or None. The folder name wins, as the folder may be a copy."""
+    """Return the experiment saved under a name, or None. Its folder gives it the name."""
     if not (NAME_PATTERN.fullmatch(name) and (file := find_saved_file(name))):
         return None
     remember_datasets(read_saved_datasets(name))
     try:
         experiment = replace(read_experiment(file), name=name)
+        return experiment.with_origin(was_saved=True, words={}, digest=hash_experiment(experiment))
     except ConfigError as error:
-        raise ConfigError(str(error), "correct or delete that line, or repeat the command that created it") from None
-    state = read_state(name)
-    recalled = recall_command(experiment).with_origin(was_saved=True, setups=state.setups)
-    is_edited = state.settings != hash_settings(read_user_file(str(file)).data)
-    if state.setups and (is_edited or experiment.display.caption):  # only the user writes a caption into this file
-        return recalled.replace_captions(experiment.display.caption)
-    return recalled
-
-
-def recall_command(experiment: Experiment) -> Experiment:
-    """Return a saved experiment with the hash of the command that created it, and with that command's words."""
-    state = read_state(experiment.name)
-    return experiment.with_origin(command=state.command, words=experiment.origin.words | state.words)
+        remedy = f"correct that file, or repeat the command that created {name} with --replace"
+        raise ConfigError(str(error), remedy) from None
 
 
 def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
@@ -168,7 +155,7 @@ def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
     try:
         return from_dict(dict[str, DatasetFacts], json.loads(read_file(file)))
     except ValueError as error:
-        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it; the next run writes it") from None
+        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it") from None
 
 
 def saved_names() -> list[str]:

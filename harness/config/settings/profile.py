@@ -32,7 +32,8 @@ PRECISION_VARIABLE = "HARNESS_PRECISION"
 IS_TOY = "data.is_toy"  # in a condition, whether the run really uses the digits or a synthetic dataset
 # the rules that depend on the training length, and the setting that each rule scales
 LENGTH_RULES = {"travel": "optimizer.trust_coefficient", "horizon": "objective.tau_base"}
-SELECTABLE_PRECISIONS = ("bfloat16", "float16", "float32")
+DEFAULT_PRECISION = "bfloat16"
+SELECTABLE_PRECISIONS = (DEFAULT_PRECISION, "float16", "float32")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -232,15 +233,15 @@ def _find_mistake(rule: Rule, name: str) -> str:
     return ""
 
 
-def choose_precision(saved: str) -> str:
-    """Return the precision that replaces bfloat16; runs that need more bits keep their precision."""
-    chosen = os.environ.get(PRECISION_VARIABLE) or saved  # `make` passes an empty string for unset variables
+def choose_precision(default: str = DEFAULT_PRECISION) -> str:
+    """Return the precision that HARNESS_PRECISION puts in place of bfloat16, or else `default`."""
+    chosen = os.environ.get(PRECISION_VARIABLE) or default  # `make` passes an empty string for unset variables
     if chosen not in SELECTABLE_PRECISIONS:
         raise ConfigError(f"{PRECISION_VARIABLE}={chosen}: must be one of {', '.join(SELECTABLE_PRECISIONS)}")
     return chosen
 
 
-def replace_bfloat16(overrides: Mapping[str, Any], saved: str) -> dict[str, Any]:
+def replace_bfloat16(overrides: Mapping[str, Any], precision: str) -> dict[str, Any]:
     """Return overrides with the precision that the runs really use, so that no label names another."""
     names = [name for name in ("precision", f"{EVALUATION_PREFIX}precision") if overrides.get(name) == "bfloat16"]
-    return {**overrides, **{name: choose_precision(saved) for name in names}}
+    return {**overrides, **dict.fromkeys(names, precision)}

@@ -28,17 +28,7 @@ def locate_file(folder: Path, name: str, suffix: str) -> Path:
 
 def list_table_files(folder: Path, name: str) -> list[Path]:
     """Return the paths of all files that belong to a table, whether or not they exist."""
-    return [*(locate_file(folder, name, suffix) for suffix in SUFFIXES), *_list_misplaced_files(folder, name)]
-
-
-def _list_misplaced_files(folder: Path, name: str) -> list[Path]:
-    """Return the supporting files that version 0.6 wrote beside a table. They would keep its old numbers.
-
-    That version always wrote the details. Without them, files with these names are the user's.
-    """
-    if not (folder / f"{name}.{DETAILS_SUFFIX}").is_file():
-        return []
-    return [folder / f"{name}.{suffix}" for suffix in SUFFIXES if suffix not in FORMATS]
+    return [locate_file(folder, name, suffix) for suffix in SUFFIXES]
 
 
 def write_bibliography(folder: Path) -> Path:
@@ -60,9 +50,6 @@ def write_table(table: Table, folder: Path) -> list[Path]:
         if table.layout.shows_paper:
             texts[path] = render(take_papers_shape(table))
         else:
-            path.unlink(missing_ok=True)
-    if misplaced := _list_misplaced_files(folder, name):
-        for path in (folder / BIBLIOGRAPHY_FILE, *misplaced):  # the details go last, in case this is interrupted
             path.unlink(missing_ok=True)
     for path, text in texts.items():
         write_atomically(path, text.encode())

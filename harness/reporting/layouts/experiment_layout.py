@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
@@ -120,7 +120,6 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
             *_describe_method_differences(table_spec),
             *_describe_varied_probes(table_spec),
             *_describe_snapshots(table_spec),
-            *_describe_extra_seeds(layout, table_spec),
             *experiment.display.legend,
         ),
         notes=(*layout.notes, *experiment.display.notes),
@@ -234,20 +233,6 @@ def _check_cells_can_compete(table_spec: TableSpec) -> None:
 def _describe_snapshots(table_spec: TableSpec) -> Iterator[str]:
     if table_spec.snapshot_groups and table_spec.experiment.display.test == "chosen":
         yield "The snapshots of one pretraining run count as one method."
-
-
-def _describe_extra_seeds(layout: TableLayout, table_spec: TableSpec) -> Iterator[str]:
-    """Yield which cells have several seeds, if a results file has more seeds for some cells than for others."""
-    shown = layout.locate_cells()
-    counts = Counter(one.cell for one in table_spec.cell_seeds if one.cell in shown)
-    if all(count == len(table_spec.seeds[: table_spec.declared[cell].seeds]) for cell, count in counts.items()):
-        return
-    for seeds in sorted(set(counts.values()))[1:]:
-        names = layout.short_names([cell for cell, count in counts.items() if count == seeds])
-        yield f"{seeds} seeds: {'; '.join(names)}."
-
-
-# Tables of custom experiments
 
 
 def _derive_layout(table_spec: TableSpec) -> TableLayout:

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, is_before_training
-from harness.config.experiment.definition import table_ids
+from harness.config.experiment.definition import name_owner, table_ids
 from harness.config.experiment.encoders import find_image_size, read_description
 from harness.config.experiment.naming import complete_name
+from harness.config.experiment.options import use_default_seeds
 from harness.config.experiment.reading import saved_names
 from harness.config.find_files import (
     IMPORT_PREFIX,
@@ -52,7 +53,7 @@ from harness.models.interop.hub import (
 from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256, metadata_file
 from harness.planning.site import check_home_writable, read_site
 from harness.reporting.layouts.table_layout import table_layout_ids
-from harness.reporting.requested import limit_seeds
+from harness.reporting.requested import count_available_seeds
 from harness.reporting.winners import find_winners, list_competing_cells, read_scores, require_validation_scores
 from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
@@ -64,7 +65,6 @@ from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
 from harness.tracking.records import FINISHED_STATES, STATE_FILE, RunsFolder, read_spec, snapshot_file
 from harness.tracking.results import Results
-from harness.tracking.run_index import list_seeds, read_index
 from harness.tracking.snapshots import Snapshot, list_snapshots, suggest_training_again
 
 if TYPE_CHECKING:
@@ -109,16 +109,18 @@ def resolve_cell(address: str, profile: str) -> TableSpec:
         raise ConfigError(f"no runs are declared for table {name}; its numbers come from the paper or from datasets")
     experiment = recall_experiment(name, profile)
     cell = rest[0]
+    results = Results(read_site().runs)
     if cell == BEST_CELL or experiment.varied:
-        whole = expand_experiment(experiment, profile)
+        whole = expand_experiment(use_default_seeds(experiment, profile), profile)
         rows = {one.row for one in whole.declared.values()}
         if cell not in whole.cells and (cell == BEST_CELL or cell in rows):
-            results = Results(read_site().runs)
-            cell = find_best_cell(limit_seeds(whole, results), cell, results)
+            cell = find_best_cell(whole, cell, results)
     if len(rest) == 1:
-        # a table of the papers is not saved, so only its index knows the seeds that the user has added
-        index = read_index(read_site().home, profile, experiment.name) if experiment.is_packaged else {}
-        return expand_experiment(experiment, profile, cell=cell, also=list_seeds(index))
+        table_spec = expand_experiment(experiment, profile, cell=cell)
+        count = count_available_seeds(table_spec, results) if experiment.is_packaged else 0
+        if count > len(table_spec.seeds):  # a table of the papers has no name for its further seeds
+            return expand_experiment(experiment.with_seed_count(count), profile, cell=cell)
+        return table_spec
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
@@ -172,9 +174,11 @@ def suggest_missing_run(address: str, profile: str) -> str:
     table, cell, *seed = address.split(":")
     seeds = ""
     if seed:
-        first_seed = resolve_cell(f"{table}:{cell}", profile).seeds[0]  # the seeds of a sweep need not begin at 0
-        count = int(seed[0]) + 1 - first_seed
-        if count > 0:
+        known = resolve_cell(f"{table}:{cell}", profile)
+        count = int(seed[0]) + 1 - known.seeds[0]  # the seeds of a sweep need not begin at 0
+        if count > len(known.seeds) and not known.experiment.is_packaged:
+            return f"`harness run {name_owner(table)} --seeds {count} --replace` adds this seed"
+        if count > 0 and known.experiment.is_packaged:
             seeds = f" --seeds {count}"
     return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` runs this cell"
 

@@ -10,6 +10,7 @@ from functools import partial
 from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
+from harness.core.paths import hide_working_folder
 from harness.core.text import Say, pluralize
 from harness.execution.context import KILLED_FILE
 from harness.launch.short_runs import FullRuns
@@ -24,9 +25,10 @@ from harness.specs.encoders import find_import_key, find_reference
 from harness.study.datasets import ensure_datasets
 from harness.study.mlflow_sync import sync_results
 from harness.study.report import report_folder
+from harness.study.resolved import ResolvedStudy
 from harness.study.running import check_custom_methods, check_custom_transforms, describe_failures, describe_run_notes
 from harness.study.smoke_test.shorten import map_short_to_full_keys, shorten_for_smoke_test
-from harness.study.targets import ResolvedStudy
+from harness.study.stages import require_runs
 from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsFolder
 
 
@@ -40,8 +42,11 @@ class SmokeTestResult:
     gpus: ClusterGpus = field(repr=False)
 
 
-def run_smoke_test(resolved: ResolvedStudy, real: Site, say: Say) -> SmokeTestResult:
+@hide_working_folder()
+def run_smoke_test(resolved: ResolvedStudy, say: Say) -> SmokeTestResult:
     """Launch short runs with the full runs' resources in a separate results directory, and write their tables."""
+    require_runs(resolved, "smoke-test")
+    real = resolved.site
     profile = resolved.profile
     site = real.smoke_test
     folder = report_folder(f"{profile}-smoke-test")

@@ -47,7 +47,6 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.saving import read_saving_time
 from harness.core.files import (
     create_json_once,
     link_once,
@@ -124,12 +123,6 @@ class StoredExperiment:
         starts = [copy.record.started_unix_s for copy in self.copies.values()]
         return max((start for start in starts if 0 < start < 1e10), default=0.0)
 
-    @property
-    def defined_unix_s(self) -> float:
-        """Return when the experiment was saved; if unknown (as for a paper's table), when its newest run started."""
-        saved = self.tags.get("harness.saved", "")
-        return float(saved) if re.fullmatch(r"\d{1,10}\.\d+", saved) else self.last_start_unix_s
-
 
 class Mlflow:
     """The experiments of one user in an MLflow server or a SQLite file.
@@ -177,8 +170,8 @@ class Mlflow:
     def sync_experiment(self, defined: TableSpec, asked: TableSpec, results: Results, warn: Warn) -> dict[str, Copy]:
         """Send the rows that differ from their records, and return the records as MLflow then has them.
 
-        `defined` is the experiment's current definition. `asked` may have additional rows, for example from a job that
-        was submitted before the experiment was redefined.
+        `defined` is the experiment's saved file. `asked` may have additional rows, for example from a job that was
+        submitted before that file was edited.
         """
         experiment_id = self._open_experiment(defined)
         places = list_places(defined, asked)
@@ -225,7 +218,7 @@ class Mlflow:
         if experiment := self.list_experiments().get((profile, name)):
             for run in self._search_runs(experiment.experiment_id, IS_CURRENT):
                 if run.data.tags.get(ROW_TAG) != FILES_ROW:
-                    self._hide_run(run, "no: its experiment was cleaned")
+                    self._hide_run(run, "no: its experiment was cleaned or replaced")
 
     def send_files(self, table_spec: TableSpec, files: Mapping[str, bytes]) -> None:
         """Upload files as an experiment's artifacts; do nothing if the experiment is not in MLflow."""
@@ -298,7 +291,6 @@ class Mlflow:
             "harness.profile": table_spec.profile,
             "harness.owner": self._owner,
             "harness.home": self._home_id,
-            "harness.saved": str(read_saving_time(table_spec.name)),
             f"mlflow.sharedViewState.{VIEW_NAME}": describe_view(table_spec),
         }
         title = f"{table_spec.name} ({', '.join(filter(None, (table_spec.profile, self._owner)))})"
@@ -332,7 +324,7 @@ class Mlflow:
         return {one.name: f"#/experiments/{one.experiment_id}/runs?{options}" for one in self._search_experiments()}
 
     def read_experiments(self, warn: Warn) -> list[StoredExperiment]:
-        """Return the experiments that have rows, from any results directory; the latest definition is last."""
+        """Return the experiments that have rows, from any results directory; the one with the latest run is last."""
         found = []
         for experiment in self._search_experiments():
             stored = self._read_experiment(experiment, warn)
@@ -341,8 +333,7 @@ class Mlflow:
         if not found and self._owner:
             remedy = "append #NAME to the URI to read another account's runs"
             warn(f"MLflow at {mask_address(self.uri)} has no runs of {self._owner}; {remedy}")
-        # copies of a results directory have the same time of saving
-        return sorted(found, key=lambda one: (one.defined_unix_s, one.last_start_unix_s))
+        return sorted(found, key=lambda one: one.last_start_unix_s)
 
     def _read_experiment(self, experiment: Experiment, warn: Warn) -> StoredExperiment:
         runs = self._search_runs(experiment.experiment_id, IS_CURRENT)

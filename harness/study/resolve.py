@@ -1,0 +1,341 @@
+"""Resolve the targets and options of a command into one frozen `ResolvedStudy`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Literal
+
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.table_spec import TableSpec
+from harness.config.experiment.cells import BEST_CELL
+from harness.config.experiment.copies import describe_runs, hash_experiment
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, find_recipe, read_table, table_ids
+from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.config.experiment.encoders import read_description
+from harness.config.experiment.naming import choose_default_name, has_default_name
+from harness.config.experiment.options import (
+    Reference,
+    changes_runs,
+    modify_experiment,
+    use_default_seeds,
+    use_full_names,
+)
+from harness.config.find_files import PAPER_PROFILE, is_file_name, short_name
+from harness.config.saving import describe_differences, inherit_display, mention_earlier_version, refuse_taken_name
+from harness.config.settings.profile import DEFAULT_PRECISION, choose_precision
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.core.paths import hide_working_folder
+from harness.core.text import Say, join_words, pluralize, print_notice
+from harness.reporting.baseline import match_baseline_rows
+from harness.reporting.figures.papers import FIGURES
+from harness.reporting.findings import list_finding_cells
+from harness.reporting.layouts.experiment_layout import build_layout
+from harness.specs.datasets import assume_datasets, dataset_facts
+from harness.study.encoders.references import find_best_cell
+from harness.study.encoders.source_runs import use_training_data
+from harness.study.inputs import Importer, warn_of_changed_inputs
+from harness.study.profiles import choose_profile, list_stated_profiles
+from harness.study.resolved import Request, ResolvedStudy, expand_request
+from harness.study.search import declare_final_table
+from harness.study.sharing import Source
+from harness.study.targets import Target, parse_input, read_papers_table, read_targets
+
+Refusals = dict[str, list[str]]  # the skipped targets, grouped by reason
+# whose Python files of encoders are run: none, those that the command itself names, or also those in YAML files
+Trust = Literal["none", "command", "files"]
+
+
+@hide_working_folder()
+def resolve(
+    targets: Sequence[Target] = (),
+    *,
+    profile: str | None = None,
+    cell: Sequence[str] = (),
+    source: Reference | None = None,
+    replaces: bool = False,
+    trust: Trust = "none",
+    say: Say = print_notice,
+    shorthands: Mapping[str, str] | None = None,
+    **options: Any,
+) -> ResolvedStudy:
+    """Apply options to targets. Skip incompatible targets with a warning, or raise ConfigError if none is left.
+
+    `Study` describes the arguments. `shorthands` has the user's words for settings without `--set` or `--grid`.
+    """
+    if source is not None and (replaces or trust == "files"):  # its definitions may contain untrusted code
+        raise ConfigError("results from a file or from MLflow are read-only", "leave out --from or `source`")
+    foreign = None if source is None else Source(os.fspath(source))
+    if foreign and profile:
+        foreign.prefer(profile)
+
+    # 1. Look up the names.
+    targets, changes = parse_input(targets, options)
+    named, figure_names, everything = read_targets(targets, foreign)
+    refusals: Refusals = {}
+    figures = _list_fitting_figures(figure_names, changes, refusals)
+    bases = named + [base for base in _read_needed_tables(figures, targets, changes) if base not in named]
+    if "name" in changes and len(bases) > 1:
+        raise ConfigError(f"--name: needs a single experiment, but the targets select {len(bases)}", "leave it out")
+    profile = profile or choose_profile(list_stated_profiles(bases, changes.get("encoders", ())))
+    if foreign:
+        foreign.prefer(profile)
+
+    # 2. Import the inputs. This can take minutes, so it waits until it is clear that some target can use them.
+    changes, words = use_full_names(changes, bases, shorthands or {})
+    final = _find_final_table(targets, changes)
+    fitting = _list_fitting_targets(bases, changes, refusals)
+    if everything or "tables" in targets:  # the user did not explicitly ask for the skipped tables
+        refusals.clear()
+    executes = trust == "files" or (trust == "command" and not any(is_file_name(str(one)) for one in targets))
+    importer = Importer(profile, say, executes, executes_in_recipes=trust == "files")
+    changes = importer.import_inputs(changes) if fitting else changes
+
+    with assume_datasets(foreign.datasets if foreign else {}):
+        # 3. Apply the options.
+        changed = []
+        for base, keys in fitting:
+            own = {"best": changes} if final else {key: changes[key] for key in keys}
+            changed.append((base.with_origin(words=base.origin.words | words), own))
+        made, table_specs = _apply_options(changed, importer, refusals, keeps_names=not (foreign or replaces))
+        _check_baselines(list(table_specs.values()))
+        is_complete = everything and not changes_runs(changes)
+        request = Request(
+            experiments=tuple({experiment.id: experiment for _, experiment in made}.values()),
+            tables=tuple(dict.fromkeys(experiment.id for base, experiment in made if base in named)),
+            figures=tuple(figures),
+            drawn=tuple(experiment.id for base, experiment in made if base.is_packaged and experiment.has_runs),
+            findings="findings" in targets or is_complete,
+            everything=is_complete,
+        )
+        warn_of_changed_inputs(request.experiments)
+        resolved = expand_request(request, profile, table_specs)
+        resolved = replace(resolved, source=foreign, replaces=replaces, has_skipped_code=importer.has_skipped_code)
+
+        # 4. Add what follows from the results: the best cell, and the final table of each search.
+        if foreign:
+            foreign.select([one.name + ending for one in resolved.table_specs for ending in ("", FINAL_SUFFIX)])
+        results = resolved.read_results()
+        patterns = [pattern for pattern in cell if pattern != BEST_CELL]
+        patterns += [find_best_cell(one, BEST_CELL, results) for one in resolved.table_specs if BEST_CELL in cell]
+        if final:  # only the table itself can tell whether its options are valid
+            _expand_and_check(declare_final_table(request.experiments[0], resolved.table_specs[0], results), profile)
+        return replace(resolved, patterns=tuple(patterns)).with_finals(results)
+
+
+def _read_needed_tables(
+    figures: Sequence[str], targets: Sequence[Target], changes: Mapping[str, Any]
+) -> list[Experiment]:
+    """Return the tables behind the figures and the findings."""
+    tables = [table for name in figures for table in FIGURES[name].table_ids()]
+    if "findings" in targets:
+        if changes_runs(changes):
+            raise ConfigError("the findings apply only to the papers' unmodified tables", "name a table to change it")
+        tables += list_finding_cells()
+    return list(map(read_papers_table, dict.fromkeys(tables)))
+
+
+def _apply_options(
+    targets: Sequence[tuple[Experiment, dict[str, Any]]], importer: Importer, refusals: Refusals, *, keeps_names: bool
+) -> tuple[list[tuple[Experiment, Experiment]], dict[str, TableSpec]]:
+    """Return each target that can take its options, with the experiment that they make of it, and the runs by table."""
+    made: list[tuple[Experiment, Experiment]] = []
+    table_specs = {}
+    for target, changes in targets:
+        try:
+            experiment = _define(target, _fit_encoders(target, changes), importer)
+            if keeps_names and not experiment.is_packaged:
+                refuse_taken_name(experiment)
+                mention_earlier_version(experiment)
+                experiment = inherit_display(experiment)
+            if experiment.has_runs:
+                table_specs[experiment.id] = _expand_and_check(experiment, importer.profile)
+        except ConfigError as error:
+            is_skipped = target.is_packaged and (changes_runs(changes) or "labels" in changes)
+            if not (is_skipped and (len(targets) > 1 or refusals)):
+                raise
+            refusals.setdefault(str(error), []).append(target.name)
+            continue
+        if any(other.id == experiment.id and other != experiment for _, other in made):
+            raise ConfigError(f"two of these targets are named {experiment.name}", "give one of them another `name`")
+        made.append((target, experiment))
+
+    sentences = [f"{', '.join(names)}: {reason}" for reason, names in refusals.items()]
+    if sentences and not made:
+        raise ConfigError("; ".join(sentences[-2:]))
+    for sentence in sentences:
+        print_notice(f"not applied to {sentence}")
+    return made, table_specs
+
+
+def _find_final_table(targets: Sequence[Target], changes: Mapping[str, Any]) -> str:
+    """Return the final table of a search if the options are meant for it, and otherwise an empty string."""
+    names = [target for target in targets if isinstance(target, str) and target.endswith(FINAL_SUFFIX)]
+    if not (names and changes):
+        return ""
+    if others := [key for key in changes if key not in DISPLAY_OPTIONS]:
+        problem = f"{names[0]} follows from its search, so it takes only table options, not {join_words(others)}"
+        raise ConfigError(problem, f"to change the runs, name the search: {names[0].removesuffix(FINAL_SUFFIX)}")
+    if len(targets) > 1:
+        raise ConfigError(f"{names[0]} has table options of its own", "give them in a command without other targets")
+    return names[0]
+
+
+def _define(target: Experiment, changes: Mapping[str, Any], importer: Importer) -> Experiment:
+    """Return the experiment that options make of a target: with its inputs, profile, precision, hash and name."""
+    profile = importer.profile
+    experiment = modify_experiment(use_default_seeds(importer.import_from_file(target), profile), changes)
+    experiment = importer.import_from_recipes(experiment)
+    if "encoders" in changes or target.origin.files:
+        experiment = use_training_data(experiment, profile)
+
+    experiment = replace(experiment, profile=profile, precision=choose_precision(experiment.precision))
+    if experiment.values == "recipe":  # all profiles give the same runs
+        experiment = replace(experiment, profile="")
+    if experiment.precision != DEFAULT_PRECISION:
+        usual = replace(experiment, precision=DEFAULT_PRECISION)
+        if (
+            not usual.has_runs
+            or expand_experiment(usual, profile).runs() == expand_experiment(experiment, profile).runs()
+        ):
+            experiment = usual
+    if experiment.is_packaged:
+        return experiment
+
+    origin = target.origin
+    if origin.is_foreign:
+        is_derived = describe_runs(experiment) != describe_runs(target)
+        if is_derived and "name" not in changes:
+            problem = f"{target.name} is saved with other runs ({describe_differences(target, experiment)})"
+            raise ConfigError(problem, "choose another name with --name")
+    else:
+        experiment = experiment.with_origin(digest=hash_experiment(experiment))
+        is_derived = origin.was_saved and experiment.origin.digest != origin.digest
+    if is_derived:  # a caption describes the runs that it was written for
+        best = {key: value for key, value in experiment.display.best.items() if key != "caption"}
+        caption = experiment.display.caption if experiment.where("caption") == "--caption" else ""
+        experiment = experiment.with_display(caption=caption, best=best if experiment.search else {})
+    if not experiment.name or (is_derived and "name" not in changes and has_default_name(target)):
+        return replace(experiment, name=choose_default_name(experiment))
+    return experiment
+
+
+def _list_fitting_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Refusals) -> list[str]:
+    """Return the figures that can be drawn with these options, and record why the others cannot."""
+    figures = []
+    for name in names:
+        unfit = {"grid", "paired", "search", "evaluate"}
+        if not FIGURES[name].takes_rows:
+            unfit |= {"methods", "encoders"}
+        if keys := sorted(unfit & changes.keys()):
+            reason = f"the paper's figure does not support {join_words(keys)}; name a table instead"
+            refusals.setdefault(reason, []).append(f"figure{name}")
+        else:
+            figures.append(name)
+    return figures
+
+
+def _list_fitting_targets(
+    bases: Sequence[Experiment], changes: Mapping[str, Any], refusals: Refusals
+) -> list[tuple[Experiment, list[str]]]:
+    """Return the compatible targets with the options that apply to each, and record why the rest are skipped."""
+    rows = [key for key in ("methods", "encoders") if key in changes]
+    fitting = []
+    for base in bases:
+        if base.table and not base.has_runs and (changes_runs(changes) or changes.keys() & {"labels", "caption"}):
+            refusals.setdefault("there are no runs to apply the options to", []).append(base.name)
+            continue
+        unfit = [key for key in rows if base.table and not _takes_rows(base, key)]
+        for key in unfit:
+            suited = ", ".join(table for table in table_ids() if _takes_rows(read_table(table), key))
+            option = f"--{key.removesuffix('s')}"
+            reason = f"{option} cannot add a row to an ablation of the papers' own training setup"
+            refusals.setdefault(f"{reason}; choose among the tables {suited}", []).append(base.name)
+        if not unfit or unfit != rows:
+            fitting.append((base, [key for key in changes if key not in unfit]))
+    return fitting
+
+
+def _takes_rows(table: Experiment, key: str) -> bool:
+    """Return whether a table of the papers can get rows for `methods`, or for `encoders`."""
+    return bool(table.custom_cells) and (key == "methods" or not table.custom_needs_method)
+
+
+def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
+    """Drop encoders that lack the feature maps for a dense task from the options, unless no row would remain."""
+    encoders = changes.get("encoders", ()) if base.table else ()
+    lacking = [name for name in encoders if not read_description(name).spec.has_feature_maps]
+    kept = [name for name in encoders if name not in lacking]
+    if not lacking or not (kept or "methods" in changes):
+        return changes
+    evaluations = [one.evaluation_config for one in expand_experiment(base, PAPER_PROFILE).cell_seeds]
+    if not any(evaluation and evaluation.needs_feature_maps for evaluation in evaluations):
+        return changes
+    print_notice(f"no row for {join_words(lacking)} in {base.name}: the dense tasks need the feature maps of a ResNet")
+    labels = {name: text for name, text in changes.get("labels", {}).items() if name not in map(short_name, lacking)}
+    return changes | {"encoders": kept, "labels": labels}
+
+
+def _expand_and_check(experiment: Experiment, profile: str) -> TableSpec:
+    """Expand an experiment into runs, with extra validation unless it is an unmodified built-in table."""
+    table_spec = expand_experiment(experiment, profile)
+    if not experiment.is_packaged:
+        _check_batches(table_spec)
+        _check_source_seeds(table_spec)
+    if experiment.display.labels or not experiment.is_packaged:
+        build_layout(table_spec)
+    return table_spec
+
+
+def _check_baselines(table_specs: Sequence[TableSpec]) -> None:
+    """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without a baseline."""
+    for table_spec in table_specs:
+        name = table_spec.experiment.display.baseline
+        if name in ("", BEST_CELL) or match_baseline_rows(table_spec):
+            continue
+        rows = dict.fromkeys(cell.row for cell in table_spec.declared.values())
+        problem = unknown_name_message(name, [*rows, *table_spec.cells], "cell, method or encoder")
+        if {name, find_recipe(name, table_spec.experiment.recipe)} & rows.keys():
+            problem = f"{name} is the only method; name one of its cells, such as {table_spec.cells[0]}"
+        raise table_spec.experiment.error("baseline", problem)
+    if table_specs and all(
+        one.experiment.display.differences and not one.experiment.display.baseline for one in table_specs
+    ):
+        raise table_specs[0].experiment.error("differences", "needs a baseline; name one with --baseline")
+
+
+def _check_source_seeds(table_spec: TableSpec) -> None:
+    """Raise ConfigError if the user asks for seeds that an evaluated run lacks, and that no method could use."""
+    experiment = table_spec.experiment
+    is_test_of_search = bool(experiment.row_combinations)  # the search has chosen its seeds
+    if experiment.trained_methods or experiment.seeds_of == "evaluation" or is_test_of_search:
+        return
+    first = experiment.seeds[0]
+    is_stated = experiment.origin.files and "seeds" in experiment.origin.places and not experiment.table
+    wanted = len(table_spec.seeds) if experiment.states_seeds or is_stated else 1
+    for described in map(read_description, experiment.encoders):
+        usable = [seed for seed in described.runs if seed >= first]
+        if described.runs and len(usable) < wanted:
+            problem = f"{described.title} has only {pluralize(len(usable), 'finished seed')}"
+            if first:
+                problem += f" from seed {first} on"
+            remedy = f"train more seeds with `harness run`, and then name {described.title} again"
+            raise ConfigError(f"{problem}, not {wanted}", remedy)
+
+
+def _check_batches(table_spec: TableSpec) -> None:
+    """Raise ConfigError if a batch would contain duplicate images, or a run would end before its first step."""
+    for cell_seed in table_spec.cell_seeds:
+        spec = cell_seed.pretraining
+        if spec is not None and dataset_facts(spec.data.dataset).is_custom and spec.images < spec.global_batch_size:
+            problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
+            remedy = "add images"
+            if spec.images > 1:
+                remedy += f", or use a batch size of at most {spec.images} (--set schedule.batch_size)"
+            raise ConfigError(f"{problem}, fewer than the batch size of {spec.global_batch_size}", remedy)
+        for run in filter(None, (spec, cell_seed.evaluation, *cell_seed.candidates)):
+            if 0 < run.updates < 1:
+                problem = f"the {run.kind} run sees fewer images in total than one batch of {run.global_batch_size}"
+                raise ConfigError(f"cell '{cell_seed.cell}': {problem}", "reduce the batch size, or train longer")

@@ -1,0 +1,245 @@
+"""Define `ResolvedStudy`, the frozen value that every command works on, and expand a request into it."""
+
+from __future__ import annotations
+
+import fnmatch
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from harness.config.expansion.expand import expand_experiment
+from harness.config.expansion.table_spec import TableSpec
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, find_base, name_owner
+from harness.config.settings.profile import DEFAULT_PRECISION
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.core.text import join_words, pluralize
+from harness.planning.oversized import EXCLUSION_PREFIX
+from harness.planning.site import Site, read_site
+from harness.reporting.figures.papers import FIGURES, PaperFigure
+from harness.reporting.findings import list_finding_cells
+from harness.reporting.layouts.adapted_layout import describe_changes
+from harness.reporting.layouts.experiment_layout import build_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
+from harness.reporting.requested import list_requested_cells
+from harness.specs.datasets import assume_datasets
+from harness.study.search import declare_final_table
+from harness.study.sharing import Source
+from harness.tracking.results import Results
+
+FINDINGS_SEEDS = 3  # even where the paper's table has only one
+
+
+@dataclass(frozen=True, kw_only=True)
+class Request:
+    """The experiments and figures to produce, written out in full so that redefining a name cannot change them.
+
+    Attributes:
+        experiments: all required experiments, including the experiments behind figures.
+        tables: the ids of the requested tables, in the order given by the user.
+        figures: the ids of the requested figures of the papers.
+        drawn: the ids of the experiments that figures plot in place of the papers' tables.
+        findings: whether the table of the papers' findings is requested.
+        everything: whether the target is `all`, which also writes the findings and an HTML page.
+
+    """
+
+    experiments: tuple[Experiment, ...]
+    tables: tuple[str, ...]
+    figures: tuple[str, ...] = ()
+    drawn: tuple[str, ...] = ()
+    findings: bool = False
+    everything: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class ResolvedStudy:
+    """A request, expanded into runs for one profile.
+
+    Attributes:
+        table_specs: the runs of the requested tables, and of any other cells that the figures and findings show.
+        patterns: the cells to run, as shell-style patterns; empty for all cells. `no-TABLE:CELL` leaves cells out.
+        finals: the final table of each search whose trials have ended.
+        source: the results that are read instead of HARNESS_HOME, if any.
+        replaces: whether the experiments take their names from the experiments that are saved under them.
+        has_skipped_code: whether an encoder is the last import of its Python file, which was not run.
+
+    """
+
+    request: Request
+    profile: str
+    figures: tuple[PaperFigure, ...] = ()
+    table_specs: tuple[TableSpec, ...]
+    patterns: tuple[str, ...] = ()
+    finals: tuple[Experiment, ...] = ()
+    source: Source | None = None
+    replaces: bool = False
+    has_skipped_code: bool = False
+
+    @cached_property
+    def site(self) -> Site:
+        return read_site()
+
+    def read_results(self) -> Results:
+        return self.source.results if self.source else Results(self.site.runs)
+
+    def use_datasets(self) -> AbstractContextManager[None]:
+        return assume_datasets(self.source.datasets if self.source else {})
+
+    @property
+    def variant(self) -> str:
+        """Return the name of the folder for the papers' tables, such as `laptop-3seeds` or `imagenet-float16`."""
+        papers = [one for one in self.request.experiments if one.is_packaged]
+        seeds = {pluralize(len(one.seeds), "seed").replace(" ", "") for one in papers if one.states_seeds}
+        precisions = {one.precision for one in papers} - {DEFAULT_PRECISION}
+        source = [f"from-{self.source.name}"] if self.source else []
+        return "-".join([self.profile, *sorted(seeds), *sorted(precisions), *source])
+
+    @cached_property
+    def experiments(self) -> dict[str, Experiment]:
+        return {experiment.id: experiment for experiment in (*self.request.experiments, *self.finals)}
+
+    @property
+    def tables(self) -> tuple[str, ...]:
+        return (*self.request.tables, *(final.id for final in self.finals))
+
+    @property
+    def unfinished_searches(self) -> list[TableSpec]:
+        """Return the trials of the searches that have no final table."""
+        searches = [one for one in self.table_specs if self.experiments[one.table].search]
+        return [one for one in searches if one.table + FINAL_SUFFIX not in self.experiments]
+
+    @cached_property
+    def layouts(self) -> dict[str, TableLayout]:
+        """Return the layout of each experiment's table."""
+        layouts = {table_spec.table: build_layout(table_spec) for table_spec in self.table_specs}
+        return {name: layouts.get(name) or read_table_layout(name) for name in self.experiments}
+
+    @property
+    def selection(self) -> list[str]:
+        """Return the patterns that name cells to run, without those that leave cells out."""
+        return [one for one in self.patterns if not (one.startswith(EXCLUSION_PREFIX) and ":" in one)]
+
+    @property
+    def runs_all_trials(self) -> bool:
+        """Return whether no cells are named, and no trial of a search is left out."""
+        requested = {one.table: list(one.cells) for one in self.requested}
+        searches = self.unfinished_searches
+        return not self.selection and all(requested.get(one.table) == list_requested_cells(one) for one in searches)
+
+    @cached_property
+    def requested(self) -> list[TableSpec]:
+        """Return the experiments, restricted to the cells to run."""
+        table_specs = [one.with_cells(list_requested_cells(one)) for one in self.table_specs]
+        if self.selection:
+            known = list(dict.fromkeys(cell for one in table_specs for cell in one.cells))
+            if not known:
+                problem = "no runs are declared for the requested names, so there are no cells to choose from"
+                raise ConfigError(f"--cell: {problem}")
+            matching = _match_names(self.selection, known)
+            table_specs = [one.with_cells(matching) for one in table_specs]
+        if exclusions := [one for one in self.patterns if one not in self.selection]:
+            table_specs = _exclude_cells(exclusions, table_specs)
+        return [one for one in table_specs if one.cells]
+
+    def with_experiments(self, experiments: Iterable[Experiment]) -> ResolvedStudy:
+        """Return a copy with other forms of its experiments, such as the saved ones. They must give the same runs."""
+        request = replace(self.request, experiments=tuple(experiments))
+        if request == self.request:
+            return self
+        expanded = expand_request(request, self.profile)
+        changed = replace(self, request=request, figures=expanded.figures, table_specs=expanded.table_specs)
+        return changed.with_finals(self.read_results())
+
+    def with_finals(self, results: Results) -> ResolvedStudy:
+        """Return a copy in which each search has the final table that follows from these results, or none."""
+        table_specs = [one for one in self.table_specs if one.name == name_owner(one.name)]
+        finals = []
+        for trials in table_specs:
+            if (search := self.experiments[trials.table]).search:
+                with suppress(ConfigError):  # its best trials are not known
+                    finals.append(declare_final_table(search, trials, results))
+        table_specs += [expand_experiment(final, self.profile) for final in finals]
+        return replace(self, table_specs=tuple(table_specs), finals=tuple(finals))
+
+
+def _exclude_cells(exclusions: Sequence[str], table_specs: Sequence[TableSpec]) -> list[TableSpec]:
+    """Leave out cells by patterns such as `no-table9:byol_*`. They name the table, because tables share cell names."""
+    known = [f"{EXCLUSION_PREFIX}{one.name}:{cell}" for one in table_specs for cell in one.cells]
+    excluded = _match_names(exclusions, known)
+    if excluded.issuperset(known):
+        raise ConfigError(f"--cell: {join_words(exclusions)} would leave no cell")
+    remaining = []
+    for one in table_specs:
+        cells = [cell for cell in one.cells if f"{EXCLUSION_PREFIX}{one.name}:{cell}" not in excluded]
+        remaining.append(one.with_cells(cells))
+    return remaining
+
+
+def _match_names(patterns: Sequence[str], known: Sequence[str]) -> set[str]:
+    """Return the names that match any pattern of `--cell`; raise ConfigError if a pattern matches none."""
+    matching = set()
+    for pattern in patterns:
+        matches = fnmatch.filter(known, pattern)
+        if not matches:
+            raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
+        matching.update(matches)
+    return matching
+
+
+def expand_request(request: Request, profile: str, known: Mapping[str, TableSpec] | None = None) -> ResolvedStudy:
+    """Expand a valid request, unless its runs are `known`. A table that figures or findings need keeps their cells."""
+    table_specs = dict(
+        known or {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
+    )
+
+    # A table with custom rows also gets its corresponding figure.
+    by_table = {table_specs[name].experiment.table: table_specs[name] for name in request.drawn}
+    pairs = [(FIGURES[name], by_table) for name in request.figures]
+    for table_spec in (table_specs[name] for name in request.tables if name in table_specs):
+        if table_spec.custom_cells and find_base(table_spec.experiment) and not table_spec.experiment.varied:
+            own_table = {table_spec.experiment.table: table_spec}
+            pairs += [(figure, own_table) for figure in FIGURES.values() if figure.takes_rows]
+    adapted = [_adapt_figure(figure, tables) for figure, tables in pairs if tables.keys() >= set(figure.table_ids())]
+    figures = {figure.figure: figure for figure in adapted}
+
+    of_findings = list_finding_cells() if request.findings else {}
+    for name in table_specs.keys() - request.tables:
+        table_spec = table_specs[name]
+        cells = set(of_findings.get(name, ()))
+        for figure in figures.values():
+            if name in figure.table_ids():
+                cells.update(figure.cells[table_spec.experiment.table])
+        cells.update([cell for cell, custom in table_spec.custom_cells.items() if custom.repeats in cells])
+        table_specs[name] = table_spec.with_cells(cells)
+    return ResolvedStudy(
+        request=request, profile=profile, figures=tuple(figures.values()), table_specs=tuple(table_specs.values())
+    )
+
+
+def _adapt_figure(figure: PaperFigure, tables: Mapping[str, TableSpec]) -> PaperFigure:
+    """Return a figure that plots these experiments instead of the papers' tables, with a matching id and caption."""
+    experiment = tables[figure.table_ids()[0]].experiment
+    if experiment.is_packaged:
+        return figure
+    caption = figure.caption
+    if changes := describe_changes(experiment):
+        caption += f", changed to {changes}"
+    ending = experiment.id.removeprefix(f"{experiment.table}-")
+    experiments = {name: table_spec.table for name, table_spec in tables.items()}
+    return replace(figure, experiments=experiments, figure=f"{figure.figure}-{ending}", caption=caption)
+
+
+def resolve_findings(resolved: ResolvedStudy, results: Results) -> ResolvedStudy:
+    """Return only the cells of the requested findings. Unless seeds are stated, they use up to three finished seeds."""
+    tables = [resolved.experiments[name] for name in list_finding_cells()] if resolved.request.findings else []
+    longer = [one if one.states_seeds else one.with_seed_count(max(len(one.seeds), FINDINGS_SEEDS)) for one in tables]
+    request = Request(experiments=tuple(longer), tables=(), findings=resolved.request.findings)
+    findings = expand_request(request, resolved.profile)
+    table_specs = []
+    for table, table_spec in zip(tables, findings.table_specs, strict=True):
+        pending = [one.position for one in table_spec.cell_seeds if results.seed_state(one) == "pending"]
+        count = min(pending, default=len(table_spec.seeds))
+        table_specs.append(table_spec.with_first_seeds(max(count, len(table.seeds))))
+    return replace(findings, table_specs=tuple(table_specs))

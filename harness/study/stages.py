@@ -1,0 +1,296 @@
+"""Plan, check, run and report a resolved study. docs/design.md follows a table through these stages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+
+from harness.config.expansion.table_spec import TableSpec
+from harness.config.experiment.reading import find_saved_file
+from harness.core.breakpoints import refuse_breakpoints
+from harness.core.errors import ConfigError
+from harness.core.lease import hold_packages
+from harness.core.paths import hide_working_folder
+from harness.core.text import Say, print_notice, unique_notices
+from harness.launch.doctor.check_result import CheckResult
+from harness.launch.progress import RunSnapshot, read_snapshot
+from harness.planning.cost import find_gpu
+from harness.planning.estimate import (
+    Estimate,
+    advise_on_toy_data,
+    plan_runs,
+    price_on_machine,
+    warn_of_other_results,
+)
+from harness.planning.gpus import ClusterGpus, check_no_bfloat16, find_oversized_cells, predict_resources
+from harness.planning.plan import NeededRun, Plan, list_runs
+from harness.planning.site import Site, check_home_writable, check_tables_writable
+from harness.planning.summary import summarize_experiments
+from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
+from harness.study.datasets import find_absent_datasets, inspect_datasets, warn_of_leaks
+from harness.study.encoders.source_runs import refuse_unusable_sources
+from harness.study.mlflow_sync import send_files, sync_results
+from harness.study.names import describe_saving, refuse_busy_names, save_study, use_saved_files
+from harness.study.report import Report, build_tables, report_folder, write_paper, write_report
+from harness.study.resolved import ResolvedStudy, resolve_findings
+from harness.study.run_warnings import warn_of_plan, warn_of_results
+from harness.study.running import (
+    check_custom_methods,
+    check_custom_transforms,
+    execute_missing,
+    plan_execution,
+    retire_changed_runs,
+)
+from harness.study.search import declare_final_table, describe_later_runs, describe_winners
+from harness.study.snapshots import refuse_useless_snapshots
+from harness.tracking.history import add_to_history, record_command
+from harness.tracking.run_index import add_to_index
+
+
+class RunsFailedError(RuntimeError):
+    """Raised if some runs failed or are missing their data. `report` contains the results of the remaining runs."""
+
+    def __init__(self, problems: Sequence[str], report: Report) -> None:
+        message = problems[0]
+        if len(problems) > 1:
+            message += f"; and {len(problems) - 1} more"
+        super().__init__(message)
+        self.problems = list(problems)
+        self.report = report
+
+
+@hide_working_folder()
+@unique_notices()
+def run_study(
+    resolved: ResolvedStudy,
+    say: Say,
+    command: str,
+    *,
+    debug: bool = False,
+    redo_changed: Callable[[], bool] | None = None,
+) -> Report:
+    """Save the experiments, start the missing runs, and write the report.
+
+    Args:
+        resolved: the result of the first stage, `resolve`. The numbers below refer to docs/design.md.
+        say: called with each progress message.
+        command: the command line that `harness status` shows; empty for a job, whose experiments are saved already.
+        debug: run in this process instead of on Ray, and save no experiment that has a default name.
+        redo_changed: if given, it is asked whether to repeat the runs whose code has changed.
+
+    """
+    site = resolved.site
+
+    # 2. Plan. A mistake is refused before anything is saved.
+    plan = _plan_and_validate(resolved, say)
+    warn_of_plan(plan, site, starts_now=True, redoes_changed=bool(redo_changed))
+    with nullcontext() if debug else refuse_breakpoints():
+        check_custom_methods(plan, site, say, {})
+    for line in summarize_study(resolved, _estimate(resolved, plan), debug=debug):
+        say(line)
+    if command:
+        save_study(resolved, say, only_named=debug)
+    saved = use_saved_files(resolved)
+
+    with record_command(site.home, _list_reportable(plan), command), hold_packages():
+        if redo_changed:
+            retire_changed_runs(plan, site, say, redo_changed)
+            saved = saved.with_finals(saved.read_results())  # a search may have lost its best trials
+            plan = plan_runs([one for one in plan.table_specs if one.table in saved.experiments], saved.profile, site)
+
+        # 3 to 5. The workers pretrain, evaluate and record. A search then tests its best trials in the same way.
+        problems = _execute(saved, plan, say, debug)
+        if not problems and saved.runs_all_trials:
+            problems = _test_best_trials(saved, say, debug)
+
+        # 6. Report. The files have the saved display, whatever else the command asks to see.
+        saved = use_saved_files(saved)
+        report = report_study(saved)
+        shown = use_saved_files(resolved, keeps_display=True)
+        if command and shown.request != saved.request:
+            report = report_study(shown)
+
+    if IMAGE_COUNT_TABLE in report.tables:
+        counts = report.tables[IMAGE_COUNT_TABLE].numbers.values()
+        problems += dict.fromkeys(f"{count.cell} is not prepared" for count in counts if count.commands)
+    if problems:
+        raise RunsFailedError(problems, report)
+    return report
+
+
+def _plan_and_validate(resolved: ResolvedStudy, say: Say) -> Plan:
+    """Return the plan, or raise ConfigError if its runs cannot start or its tables cannot be written."""
+    check_home_writable(resolved.site.home)
+    refuse_busy_names(resolved)
+    refuse_useless_snapshots(resolved.table_specs)
+    plan = plan_execution(resolved, resolved.site, say)
+    refuse_unusable_sources(plan.missing, resolved.site)
+    layouts = resolved.layouts  # validates the layouts before the first run
+    if any(resolved.experiments[name].is_packaged for name in layouts):  # saving checks the other folders
+        check_tables_writable(report_folder(resolved.variant))
+    return plan
+
+
+def _execute(resolved: ResolvedStudy, plan: Plan, say: Say, debug: bool) -> list[str]:
+    """Launch the missing runs, and return a message for each run that has not finished."""
+    for table_spec in plan.table_specs:
+        add_to_index(resolved.site.home, table_spec)
+    return execute_missing(plan, resolved, resolved.site, say, debug=debug)
+
+
+def _test_best_trials(resolved: ResolvedStudy, say: Say, debug: bool) -> list[str]:
+    """Derive the final tables from the trials that have just ended, and execute their runs."""
+    results = resolved.read_results()
+    derived = resolved.with_finals(results)
+    for trials in derived.unfinished_searches:  # this raises an error that says why there is no best trial
+        declare_final_table(derived.experiments[trials.table], trials, results)
+    for final in derived.table_specs:
+        if final.experiment in derived.finals:
+            say(describe_winners(final))
+    if not resolved.unfinished_searches:  # the final tables were in the first plan
+        return []
+    return _execute(derived, plan_execution(derived, derived.site, say), say, debug)
+
+
+def _list_reportable(plan: Plan) -> list[TableSpec]:
+    """Return the experiments of a plan that a later command can name."""
+    return [one for one in plan.table_specs if one.experiment.is_packaged or find_saved_file(one.name)]
+
+
+def record_job(resolved: ResolvedStudy, plan: Plan, say: Say, command: str, job: str) -> None:
+    """Save the experiments of a submitted job, and let `harness status` list them."""
+    save_study(resolved, say)
+    for table_spec in plan.table_specs:
+        add_to_index(resolved.site.home, table_spec)
+    for table_spec in _list_reportable(plan):
+        add_to_history(resolved.site.home, table_spec, command, job=job)
+
+
+@unique_notices()
+def plan_study(resolved: ResolvedStudy, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
+    """Return the state and the cost of each run. Cells that do not fit on `gpus` GPUs are listed, but not counted."""
+    site = resolved.site
+    require_runs(resolved, "plan")
+    refuse_useless_snapshots(resolved.table_specs)
+    plan = plan_runs(resolved.requested, resolved.profile, site, gpu)
+    memory_gb = plan.speeds.machine.memory_gb
+    omitted = None
+    if gpus and memory_gb and not site.devices:  # HARNESS_DEVICES turns the refusal into a warning
+        oversized = find_oversized_cells(plan, ClusterGpus(gpus), memory_gb)
+        if oversized.needs and oversized.leaves_work:
+            omitted = oversized
+            rest = replace(resolved, patterns=(*resolved.patterns, *oversized.exclusions))
+            plan = plan_runs(rest.requested, resolved.profile, site, gpu)
+    warn_of_plan(plan, site)
+    return replace(_estimate_for_gpus(resolved, plan, gpus), oversized=omitted)
+
+
+@hide_working_folder()
+@unique_notices()
+def check_study(resolved: ResolvedStudy, say: Say, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
+    """Raise any error that can be detected before training, such as too few GPUs, and return the estimate."""
+    site = resolved.site
+    plan = _plan_and_validate(resolved, say)
+    if gpu:
+        plan = price_on_machine(plan, find_gpu(gpu, site.runs), site)
+    estimate = _estimate_for_gpus(resolved, plan, gpus)
+    widths = {key: resources.workers for key, resources in estimate.resources.items()}
+    with refuse_breakpoints():
+        check_custom_methods(plan, site, say, widths)
+        check_custom_transforms(plan, site)
+    find_absent_datasets(plan, site)
+    warn_of_plan(plan, site)
+    return estimate
+
+
+def _estimate_for_gpus(resolved: ResolvedStudy, plan: Plan, gpus: int | None) -> Estimate:
+    machine = plan.speeds.machine
+    if not machine.bfloat16:
+        check_no_bfloat16(plan.missing)
+    resources = predict_resources(plan, resolved.site, ClusterGpus(gpus, machine.memory_gb)) if gpus else {}
+    return replace(_estimate(resolved, plan), gpus=gpus, resources=resources)
+
+
+def _estimate(resolved: ResolvedStudy, plan: Plan) -> Estimate:
+    later_runs: list[str] = []
+    unfinished = {trials.table for trials in resolved.unfinished_searches}
+    for table_spec in plan.table_specs:
+        if table_spec.table in unfinished:
+            later_runs += describe_later_runs(resolved.experiments[table_spec.table], table_spec)
+    return Estimate(plan, later_runs=tuple(later_runs))
+
+
+def summarize_study(resolved: ResolvedStudy, estimate: Estimate, *, debug: bool = False) -> list[str]:
+    """Return the lines that begin a run and a dry run, up to the cost."""
+    custom = [one for one in resolved.request.experiments if not one.is_packaged]
+    states = {one.name: describe_saving(one, debug=debug) for one in custom}
+    table_specs = estimate.plan.table_specs
+    return [*summarize_experiments(table_specs, states), *estimate.notes, *advise_on_toy_data(table_specs)]
+
+
+def read_progress(resolved: ResolvedStudy) -> list[RunSnapshot]:
+    """Return the progress of every run, including runs started by other processes."""
+    return [read_snapshot(run, resolved.site.runs) for run in list_and_warn(resolved.requested, resolved.site)]
+
+
+def diagnose(resolved: ResolvedStudy) -> Iterator[CheckResult]:
+    """Check whether the runs can work on this machine or cluster, and yield each result as soon as it is known."""
+    from harness.launch.doctor.checks import run_checks  # noqa: PLC0415  # imports numpy
+
+    make_plan = partial(plan_runs, resolved.requested, resolved.profile, resolved.site, measured=False)
+    with hide_working_folder():
+        yield from run_checks(resolved.site, make_plan)
+
+
+def report_study(resolved: ResolvedStudy, *, pdf: bool = False, columns: int = 1) -> Report:
+    """Sync new results to MLflow, then write the tables and figures, or a PDF file, from the finished runs."""
+    site = resolved.site
+    source = resolved.source
+    with resolved.use_datasets():
+        results = resolved.read_results()
+        current = resolved.with_finals(results)
+        findings = resolve_findings(current, results)
+        runs: list[NeededRun] = []
+        progress = {}
+        if not source:
+            table_specs = [*current.table_specs, *findings.table_specs]
+            try:
+                runs = list_runs(table_specs, site.runs)
+                selected = current.requested if current.patterns else table_specs
+                warn_of_results(selected, list_runs(selected, site.runs) if current.patterns else runs, site)
+                warn_of_other_results(current.requested, runs, site)
+                running = [run for run in runs if run.status == "running"]
+                progress = {run.key: read_snapshot(run, site.runs).fraction_done for run in running}
+            except OSError as error:
+                print_notice(f"some runs cannot be read ({error}); run `harness report` later to complete the tables")
+            else:
+                results = sync_results(current.table_specs, runs, site)
+
+        warn_of_leaks(current.table_specs, results)
+        prepared = inspect_datasets(current.tables, current.profile, site, runs)
+        origin = source.origin if source else ""
+        tables = build_tables(current, results, prepared, origin)
+        judged = build_tables(findings, results, prepared, origin)
+        if source and current.table_specs and not any(table.has_results for table in tables.values()):
+            remedy = "use the --profile, PRECISION and commit that produced its results"
+            print_notice(f"{source.name} has no results with the current settings; {remedy}")
+        if pdf:
+            return write_paper(current, tables, judged, results, two_columns=columns == 2)
+        report = write_report(current, tables, judged, results, progress)
+    if not source and results.uri:
+        send_files(current.table_specs, report.files, site)
+    return report
+
+
+def list_and_warn(table_specs: Sequence[TableSpec], site: Site) -> list[NeededRun]:
+    runs = list_runs(table_specs, site.runs)
+    warn_of_results(table_specs, runs, site)
+    return runs
+
+
+def require_runs(resolved: ResolvedStudy, command: str) -> None:
+    if not resolved.requested:
+        names = ", ".join(experiment.name for experiment in resolved.request.experiments)
+        raise ConfigError(f"no runs are declared for {names}, so there is nothing to {command}")
