@@ -36,7 +36,7 @@ from harness.config.site_settings import experiments_folder, home_folder
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
-from harness.core.text import escape_controls, mask_address, print_notice
+from harness.core.text import escape_controls, join_words, mask_address, pluralize, print_notice
 from harness.planning.site import read_site
 from harness.specs.datasets import (
     CUSTOM_NAME_PATTERN,
@@ -74,6 +74,7 @@ def export_results(file: Path) -> int:
     if not keys:
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to your results directory")
     definitions = pack_definitions(saved_names())
+    _refuse_other_archive(file, keys, definitions)
     results = read_results(site.runs, keys, warn=print_notice)
     for key in keys:
         if results.record(key) is not None:
@@ -85,6 +86,20 @@ def export_results(file: Path) -> int:
         return write_results_file(file, results, keys, current_commit(), definitions)
     except OSError as error:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
+
+
+def _refuse_other_archive(file: Path, keys: Collection[str], names: Collection[str]) -> None:
+    """Raise ConfigError if an export would replace a results file that has runs or experiments besides these."""
+    try:
+        archive = ResultsFile(file)
+    except ConfigError:  # there is none, or it is damaged
+        return
+    runs = set(archive.keys()).difference(keys)
+    lost = [pluralize(len(runs), "run")] if runs else []
+    lost += [f"the experiment {escape_controls(name)}" for name in archive.definitions() if name not in names]
+    if lost:
+        problem = f"{file} has {join_words(lost)} that an export of {home_folder()} would lose"
+        raise ConfigError(problem, "name another file with --out, or delete that file first")
 
 
 @dataclass(frozen=True)
