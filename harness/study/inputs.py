@@ -37,6 +37,7 @@ from harness.config.site_settings import data_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.custom_code import is_saved_copy
 from harness.core.errors import ConfigError, DataError
+from harness.core.paths import display_path
 from harness.core.text import Say, print_notice
 from harness.data.storage.ffcv_files import refuse_ffcv_files
 from harness.specs.datasets import find_dataset, is_public
@@ -173,18 +174,25 @@ def _is_path(source: str) -> bool:
 def _name_rows(data: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
     """Return an experiment's labels and baseline, with file and model names replaced by row ids."""
     imports = {Path(reference).name: name for reference, name in names.items()} | dict(names)
+    methods = {short_name(method): method for method in data.get("methods", ())}
+
+    def name_row(reference: str) -> str:
+        if reference in imports:
+            return short_name(imports[reference])
+        if not is_file_name(reference):
+            return reference
+        method = methods.get(short_name(reference), reference)
+        if os.path.exists(reference) and os.path.abspath(method) != os.path.abspath(reference):
+            problem = f"{reference} is not a row of this experiment, but {display_path(Path(method))} is"
+            raise ConfigError(problem, "correct the label or the baseline")
+        return short_name(reference)
+
     named: dict[str, Any] = {}
     if labels := data.get("labels"):
-        named["labels"] = {_name_row(key, imports): text for key, text in labels.items()}
+        named["labels"] = {name_row(key): text for key, text in labels.items()}
     if baseline := data.get("baseline"):
-        named["baseline"] = _name_row(baseline, imports)
+        named["baseline"] = name_row(baseline)
     return named
-
-
-def _name_row(reference: str, imports: Mapping[str, str]) -> str:
-    if reference in imports:
-        return short_name(imports[reference])
-    return short_name(reference) if is_file_name(reference) else reference
 
 
 def _needs_import(reference: str) -> bool:

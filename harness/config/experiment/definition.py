@@ -295,7 +295,8 @@ class Experiment:
     def extend(self, changes: Mapping[str, Any], origins: Mapping[str, str]) -> Experiment:
         """Merge the keys of a file into the experiment: append rows and notes, and update mappings.
 
-        A method or encoder replaces an existing row of the same name. A setting's new values replace its old values.
+        A method or encoder replaces an existing row of the same name, and its label. A setting's new values replace
+        its old values.
         """
         located = self.with_origin(places={**self.origin.places, **origins})  # so that errors name the changed lines
         known = self.list_keys()
@@ -321,6 +322,10 @@ class Experiment:
         except StructureError as error:
             raise located.error(error.key, error.problem) from None
 
+        old_rows = (*self.methods, *self.encoders)
+        new_rows = set(parsed["methods"] + parsed["encoders"]).difference(old_rows)
+        replaced = set(map(short_name, old_rows)).intersection(map(short_name, new_rows))
+        kept = kept.with_display(labels={row: text for row, text in self.display.labels.items() if row not in replaced})
         earlier = kept.list_keys()
         merged = kept.with_keys({key: _merge_values(key, earlier[key], parsed[key]) for key in changes})
         return merged.with_origin(places=self.origin.places | _renumber_cells(origins, len(self.cells)))
