@@ -161,7 +161,8 @@ class StackReader:
         if VIEWS in overrides:  # it must not discard the single values of the cell
             changes[VIEWS] = overrides.pop(VIEWS)
         of_cell = [changes, overrides]
-        asking = [inherited[-1], *(layer for file, layer in files.items() if is_file_name(file)), *of_cell]
+        of_files = [layer for file, layer in files.items() if is_file_name(file)]
+        asking = [inherited[-1], *self._apply_later_presets([*of_files, changes], cell), overrides]
         stated = [*inherited[:-1], *asking]
         layers = self._insert_presets(stated, cell.left_out)
         final = overlay(layers)
@@ -191,6 +192,22 @@ class StackReader:
             ignored=ignored,
         )
 
+    def _apply_later_presets(self, layers: list[Layer], cell: DeclaredCell) -> list[Layer]:
+        """Return the layers without the values of augmentations that a later layer's preset removes.
+
+        `_keep_ablated` handles a preset that is compared with others, where such a value still applies to other rows.
+        """
+        remaining: list[Layer] = []
+        for layer in layers:
+            preset = layer.get(VIEWS)
+            if preset and isinstance(preset.value, str) and not (cell.preset and cell.preset.where == preset.where):
+                ablated = list_ablated(preset, self._read_preset).keys()
+                for position, earlier in enumerate(remaining):
+                    names = [name for name in earlier if ablated.isdisjoint([name, _name_in_first_view(name)])]
+                    remaining[position] = {name: earlier[name] for name in names}
+            remaining.append(layer)
+        return remaining
+
     def _keep_ablated(self, cell: DeclaredCell, asked: Layer) -> Layer:
         """Return the values of a row's preset that the values `asked` would replace, which would falsify its label."""
         if cell.preset is None or not isinstance(cell.preset.value, str):
@@ -200,8 +217,7 @@ class StackReader:
             ablated = {name: ablated[name] for name in ablated.keys() - spell_out(cell.changes)}
         kept = {}
         for name, one in asked.items():
-            main_view = re.sub(rf"^{FURTHER_VIEWS}\.[^.]+", f"{VIEWS}.first", name)  # further views follow the first
-            if (own := ablated.get(name) or ablated.get(main_view)) and own.value != one.value:
+            if (own := ablated.get(name) or ablated.get(_name_in_first_view(name))) and own.value != one.value:
                 kept[name] = own
         return kept
 
@@ -235,6 +251,11 @@ class StackReader:
 
 def find_spec_class(kind: str) -> type:
     return PretrainSpec if kind == "pretrain" else find_kinds()[kind]
+
+
+def _name_in_first_view(setting: str) -> str:
+    """Return the setting of the first view that a setting of a further view follows; any other setting unchanged."""
+    return re.sub(rf"^{FURTHER_VIEWS}\.[^.]+", f"{VIEWS}.first", setting)
 
 
 def _select(layer: Layer, kind: str) -> Layer:
