@@ -6,6 +6,7 @@ from argparse import ArgumentParser
 from typing import Any
 
 from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
+from harness.commands.output import confirm
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, unique_notices
 from harness.study.accepting import accept_changed_runs
@@ -19,13 +20,15 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="TEXT",
         help="why the edit does not affect these results; shown in the notes of their tables and by `explain`",
     )
+    parser.add_argument("--yes", action="store_true", help="accept the listed files without asking")
     parser.set_defaults(command=accept_code)
 
 
 @unique_notices()
-def accept_code(reason: str, **arguments: Any) -> int:
+def accept_code(reason: str, yes: bool, **arguments: Any) -> int:
     """Accept the present code for the runs of the named experiments."""
     if not has_target(arguments):
         raise ConfigError("name the experiments whose runs the edit does not affect, such as table5b")
-    accept_changed_runs(resolve_arguments(arguments, say=print_line), reason, print_line)
+    resolved = resolve_arguments(arguments, say=print_line)
+    accept_changed_runs(resolved, reason, print_line, lambda: yes or confirm("Accept all of them? [y/N] "))
     return 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
@@ -26,10 +26,8 @@ from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 
-def accept_changed_runs(resolved: ResolvedStudy, reason: str, say: Say) -> None:
+def accept_changed_runs(resolved: ResolvedStudy, reason: str, say: Say, confirm: Callable[[], bool]) -> None:
     """Accept the present code for each run that other code has computed. Outdated and running runs are left out."""
-    if resolved.source:
-        raise ConfigError("results from a file or from MLflow are read-only", "leave out `source`")
     require_runs(resolved, "accept")
     table_specs = resolved.requested
     runs = resolved.site.runs
@@ -50,7 +48,7 @@ def accept_changed_runs(resolved: ResolvedStudy, reason: str, say: Say) -> None:
         # a report with `--from` has only the digests, so it also notices a new file that nothing imports
         has_other_digest = run.status in FINISHED_STATES and find_changed_files(record, specs, None)
         if run.changed_files or has_other_digest:
-            changed.append((run, make_acceptance(record, specs, reason.strip(), commit)))
+            changed.append((run, make_acceptance(record, specs, runs, reason.strip(), commit)))
             files.update(run.changed_files)
     _refuse_changed_data(files)
     if not changed:
@@ -58,12 +56,15 @@ def accept_changed_runs(resolved: ResolvedStudy, reason: str, say: Say) -> None:
         limits = "changed data, methods and transforms need new runs"
         raise ConfigError(problem, f"{limits}; if the weights come from another experiment, name that one")
 
+    say(f"runs: {name_runs([run for run, _ in changed])}")
+    if named := sorted({file for _, acceptance in changed for file in acceptance.files}):
+        say(f"all of these have changed since: {', '.join(named)}")
+    if not confirm():
+        raise ConfigError("nothing was accepted", "if none of these changes affects the results, add --yes")
     with explain_write_error(runs):
         for run, acceptance in changed:
             store_acceptance(runs, run.key, acceptance)
-    say(f"accepted the present code for {pluralize(len(changed), 'run')}: {name_runs([run for run, _ in changed])}")
-    if files:
-        say(f"changed: {', '.join(sorted(files))}")
+    say(f"accepted the present code for {pluralize(len(changed), 'run')}")
     list_and_warn(table_specs, resolved.site)
     update_mlflow(resolved.site)
 

@@ -65,8 +65,8 @@ def resolve(
 
     `Study` describes the arguments. `shorthands` has the user's words for settings without `--set` or `--grid`.
     """
-    if source is not None and (replaces or trust == "files"):  # its definitions may contain untrusted code
-        raise ConfigError("results from a file or from MLflow are read-only", "leave out --from or `source`")
+    if source is not None and replaces:
+        raise ConfigError("--replace: results from a file or from MLflow are read-only", "leave it out")
     foreign = None if source is None else Source(os.fspath(source))
     if foreign and profile:
         foreign.prefer(profile)

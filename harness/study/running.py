@@ -13,7 +13,7 @@ from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.core.paths import display_path
-from harness.core.text import Say, print_notice
+from harness.core.text import Say, pluralize, print_notice
 from harness.launch.driver import Outcome
 from harness.launch.progress import describe_notes
 from harness.planning.estimate import (
@@ -50,6 +50,7 @@ from harness.study.report import build_tables, find_folders, narrow_to_selected_
 from harness.study.resolved import ResolvedStudy
 from harness.study.unused_settings import refuse_unused_settings
 from harness.tracking.cleanup import retire_runs
+from harness.tracking.code_version import find_all_changed_files
 from harness.tracking.inputs import needs_rescoring
 from harness.tracking.records import Record, RecordError
 from harness.tracking.results import Results
@@ -319,8 +320,13 @@ def _has_packages(sha256: str) -> bool:
 
 
 def announce_changed_runs(plan: Plan, site: Site, say: Say) -> set[str]:
-    """Print the cost of repeating the runs whose code has changed, and return their keys."""
+    """Print the cost of repeating the runs whose code has changed, even if it was accepted; return their keys."""
     changed = {run.key for run in plan.runs if run.changed_files}
+    records = Results(site.runs).list_records(run.key for run in plan.runs if run.status not in ("running", "outdated"))
+    accepted = {one.key for one in records if one.accepted and find_all_changed_files(one, plan.specs, site.runs)}
+    if overridden := accepted - changed:
+        say(f"--redo-changed overrides `accept-code` for {pluralize(len(overridden), 'run')}")
+    changed |= accepted
     again = [run for run in plan.runs if run.key in changed or (run.finished and changed.intersection(run.needs))]
     if not again:
         return set()

@@ -34,9 +34,11 @@ def store_acceptance(runs: RunsFolder, key: str, acceptance: Acceptance) -> None
 
 
 def describe_acceptance(acceptance: Acceptance) -> str:
-    """Return a phrase with the digests of the earlier and the accepted code, and the user's reason."""
+    """Return a phrase with the digests of the earlier and the accepted code, the changed files, and the reason."""
     earlier = join_words([digest or "unknown" for digest in acceptance.computed_by])
     accepted = " with ".join(filter(None, [acceptance.code, acceptance.packages]))
+    if acceptance.files:
+        accepted += f" (changed: {', '.join(acceptance.files)})"
     return f'computed by code {earlier}; code {accepted} was accepted as equivalent ("{acceptance.reason}")'
 
 

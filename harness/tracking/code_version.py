@@ -14,7 +14,7 @@ import re
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import cache
 from importlib import metadata
 from pathlib import Path
@@ -139,13 +139,25 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFold
     return tuple(sorted(changed))
 
 
-def make_acceptance(record: Record, specs: Mapping[str, Spec], reason: str, commit: str) -> Acceptance:
+def find_all_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFolder) -> tuple[str, ...]:
+    """Return the files and packages that have changed since a run, even if the user has accepted the change."""
+    return find_changed_files(replace(record, accepted=()), specs, runs)
+
+
+def make_acceptance(
+    record: Record, specs: Mapping[str, Spec], runs: RunsFolder, reason: str, commit: str
+) -> Acceptance:
     """Return the statement that the installed code and packages give the same results as those that computed a run."""
     spec = _find_computing_spec(record, specs)
     assert isinstance(spec, RunSpec), "no code computes an imported encoder"
     pins = dict.fromkeys(f"{name}=={installed}" for name, _, installed in _list_replaced_packages(record))
     return Acceptance(
-        computed_by=record.code_digests, code=code_digest(spec), commit=commit, packages=" ".join(pins), reason=reason
+        computed_by=record.code_digests,
+        code=code_digest(spec),
+        commit=commit,
+        packages=" ".join(pins),
+        reason=reason,
+        files=find_all_changed_files(record, specs, runs),
     )
 
 

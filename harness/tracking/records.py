@@ -101,6 +101,7 @@ class Acceptance:
         computed_by: the digests of the code that had worked on the run.
         code, commit: the digest and the commit of the accepted code.
         packages: the accepted versions of the run's packages, in the form of `Record.packages`.
+        files: the files and packages in which the accepted code differs, as far as they are known.
 
     """
 
@@ -109,6 +110,7 @@ class Acceptance:
     commit: str
     packages: str
     reason: str
+    files: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
