@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
-from harness.config.expansion.table_spec import CellSeed, ReplacedSetting, describe_training
+from harness.config.expansion.table_spec import EDITED, CellSeed, ReplacedSetting, describe_training
 from harness.config.experiment.custom_rows import CustomCell
 from harness.config.experiment.labels import title_dataset
 from harness.core.text import shorten_hashes
@@ -110,9 +110,12 @@ def describe_scale(cell_seeds: Sequence[CellSeed]) -> str:
     changed = defaultdict[str, set[str]](set)
     for replaced in _list_replaced(cell_seeds):
         changed[replaced.setting].add(shorten_hashes(replaced.here))
-    if not changed.keys() & {"data.dataset", "schedule.epochs"}:
-        return ", ".join(f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items())
-    return describe_training(pretrainings, cell_seeds)
+    details = [f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items()]
+    training = describe_training(pretrainings, cell_seeds)
+    if changed.keys() & {"data.dataset", "schedule.epochs"}:
+        return training
+    is_edited = {EDITED} in changed.values()  # the edit may have changed the data or the epochs
+    return ", ".join([training, *details] if is_edited else details)
 
 
 def _list_replaced(cell_seeds: Sequence[CellSeed]) -> list[ReplacedSetting]:

@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
+from harness.config.expansion.released import list_edited_files
 from harness.config.expansion.resolve import ENCODER_IMAGE_SIZE, ResolvedCell, ResolvedRun, Resolver
-from harness.config.expansion.table_spec import ReplacedSetting
+from harness.config.expansion.table_spec import EDITED, ReplacedSetting
 from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.definition import Experiment
 from harness.config.find_files import is_in_our_files
@@ -45,12 +46,20 @@ def compare_with_paper(cell: DeclaredCell, experiment: Experiment, resolver: Res
         _, usual = resolver.resolve(replace(cell, method=replace(cell.method, probe={}))).specs
         custom_probe = _list_differences(usual, here.specs[1])
     return Comparison(
-        replaced=_list_deviations(paper, here) if experiment.has_protocol else (),
+        replaced=(*_list_edits(cell, paper), *_list_deviations(paper, here)) if experiment.has_protocol else (),
         converted=tuple(converted),
         custom_probe=custom_probe,
         pretraining_size=None if cell.untrained else here.image_size,
         protocol_size=_find_protocol_size(paper, here),
     )
+
+
+def _list_edits(cell: DeclaredCell, paper: ResolvedCell) -> Differences:
+    """List the edited built-in files of a cell. Its specs cannot reveal them, because both sides read these files."""
+    places = {cell.recipe_where, cell.evaluation_where}
+    for run in filter(None, (paper.pretraining, paper.evaluation)):
+        places.update(one.where for layer in run.folded.stack.layers for one in layer.values())
+    return tuple(ReplacedSetting(file, "released", EDITED) for file in list_edited_files(places))
 
 
 def _list_deviations(paper: ResolvedCell, here: ResolvedCell) -> Differences:

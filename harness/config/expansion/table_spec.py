@@ -35,6 +35,7 @@ from harness.specs.metrics import validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 
+EDITED = "edited"  # the value of a `ReplacedSetting` that stands for a whole built-in file
 _MOST_CONVERSIONS = 4  # the maximum number of replaced values that a note lists per setting
 _MOST_OWN_SETTINGS = 2  # the summary of a run lists only this many replaced settings
 
