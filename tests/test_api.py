@@ -200,7 +200,7 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
                 )
         return []
 
-    monkeypatch.setattr("harness.study.study.execute_missing", finish_runs)
+    monkeypatch.setattr("harness.study.stages.execute_missing", finish_runs)
 
 
 @pytest.mark.usefixtures("finishing")
@@ -226,7 +226,7 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
 
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a script cannot mistake a sweep with failed runs for a complete one, and still gets its table."""
-    monkeypatch.setattr("harness.study.study.execute_missing", lambda *_, **__: ["one failed", "another failed"])
+    monkeypatch.setattr("harness.study.stages.execute_missing", lambda *_, **__: ["one failed", "another failed"])
     with raises_naming(harness.RunsFailedError, "one failed", 1) as raised:
         harness.sweep("byol_r50_300ep", name="mine")
     assert raised.value.problems == ["one failed", "another failed"]

@@ -33,7 +33,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(root)
     monkeypatch.setenv("HARNESS_ROOT", str(root))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr("harness.study.study.execute_missing", lambda *_, **__: pytest.fail("runs were started"))
+    monkeypatch.setattr("harness.study.stages.execute_missing", lambda *_, **__: pytest.fail("runs were started"))
     return root
 
 

@@ -143,7 +143,7 @@ def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> Non
     execute(uv, "pip", "install", "--python", "venv/bin/python", "--constraint", "versions.txt", wheel)
     short = ["--set", "schedule.epochs=3", "--set", "evaluate.epochs=2"]
     execute("venv/bin/harness", "sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", *short, "--name", "a")
-    folder = tmp_path / ".harness" / "experiments" / "a" / "laptop"
+    folder = tmp_path / ".harness" / "experiments" / "a"
     rows = csv.DictReader((folder / "supporting" / "a.details.csv").read_text().splitlines())
     assert [row["status"] for row in rows if row["cell"] == "tau_base0.9"] == ["complete", "complete"]
     assert {Path("index.html"), Path("a.svg")} < files(folder)

@@ -103,7 +103,7 @@ def test_a_ray_that_hangs_gives_a_line(doctor: Doctor, monkeypatch: pytest.Monke
 def test_hanging_storage_during_planning_is_reported(
     doctor: Doctor, hang: Callable[..., object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("harness.study.study.plan_runs", hang)
+    monkeypatch.setattr("harness.study.stages.plan_runs", hang)
     monkeypatch.setattr(checks, "WORKER_LIMIT_S", 0.0)
     code, (problem,) = doctor("5b")
     assert (code, problem["where"]) == (1, "HARNESS_HOME")

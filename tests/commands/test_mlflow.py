@@ -100,7 +100,7 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         (files,) = client.search_runs([experiment], f"attributes.run_name = '{FILES_ROW}'")
         asked = {"run_uuid": files.info.run_id, "path": "rates.md"}
         table = requests.get(f"{address}/get-artifact", params=asked, auth=(USER_NAME, password))
-        assert table.content == (tmp_path / "home/experiments/rates/laptop/rates.md").read_bytes()
+        assert table.content == (tmp_path / "home/experiments/rates/rates.md").read_bytes()
         interface.send_signal(signal.SIGINT)
         assert interface.communicate() == ("", "")
     assert interface.returncode == 0

@@ -183,7 +183,7 @@ def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_colum
     resolved = Study("all", profile="imagenet").resolved
     results = Reproduction(resolved)
     tables = build_tables(resolved, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
-    source, pdf = write_paper(resolved, tables, {}, results, tmp_path, two_columns=False).files
+    source, pdf = write_paper(resolved, tables, {}, results, two_columns=False).files
     assert pdf.read_bytes().startswith(b"%PDF")
     assert len(list(source.parent.glob("tables/*"))) == len(tables) - 1, "only Table 10 needs prepared data"
     assert len(list(source.parent.glob("figures/*.pdf"))) == len(resolved.figures)

@@ -230,8 +230,8 @@ def read_states() -> dict[str, str]:
 def execute(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Skip the training and the report; return the mock that gets the plan in place of Ray."""
     mock = Mock(return_value=[])
-    monkeypatch.setattr("harness.study.study.execute_missing", mock)
-    monkeypatch.setattr("harness.study.study.Study.report", lambda _: Mock(lines=[], tables={}))
+    monkeypatch.setattr("harness.study.stages.execute_missing", mock)
+    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Mock(lines=[], tables={}))
     return mock
 
 

@@ -39,10 +39,6 @@ def read_tree(folder: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
-def list_earlier(name: str) -> list[str]:
-    return sorted(path.name for path in saved_file(name).parent.glob("earlier-*"))
-
-
 def run_keys(sweep: str) -> set[str]:
     return set(expand_table(sweep, "laptop").runs())
 
@@ -54,7 +50,7 @@ def run_keys(sweep: str) -> set[str]:
         pytest.param(None, [*SEARCH, "--trials", "2"], marks=pytest.mark.soak),
         ([*SWEEP, "--method", "one/loss.py"], [*SWEEP, "--method", "other/loss.py"]),
         pytest.param([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"], marks=pytest.mark.soak),
-        ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3"]),
+        ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3", "--replace"]),
         (["evaluate", RELEASED], ["run", "--encoder", RELEASED, "--seeds", "2"]),
     ],
 )
@@ -81,15 +77,15 @@ def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixtu
     assert not saved_file("mine").parent.exists()
 
 
-def test_a_definition_is_backed_up_only_if_it_changes() -> None:
+def test_a_moved_file_is_the_same_experiment_and_another_file_is_not() -> None:
     declare([*SWEEP, "--method", "one/loss.py", "--name", "mine"])
     before = run_keys("mine")
     Path("one").rename("moved")
     declare([*SWEEP, "--method", "moved/loss.py", "--name", "mine"])
-    assert list_earlier("mine") == []
-    declare(["sweep", "mine", "--method", "other/loss.py"])
-    assert list_earlier("mine") == ["earlier-1.yaml"]
-    assert run_keys("mine") != before
+    assert main(["sweep", "mine", "--method", "other/loss.py"]) == 2
+    declare(["sweep", "mine", "--method", "other/loss.py", "--replace"])
+    (former,) = set(saved_names()) - {"mine"}
+    assert run_keys(former) == before != run_keys("mine")
     assert set(Study("mine").results()["cell"]) == {"loss", "untrained"}
 
 
@@ -101,13 +97,13 @@ def test_a_definition_is_backed_up_only_if_it_changes() -> None:
         pytest.param([f"{TAU}0.9,0.99", "--method", "simclr"], marks=pytest.mark.soak),
     ],
 )
-def test_more_values_extend_a_sweep_that_is_named(options: list[str]) -> None:
+def test_an_extended_sweep_is_a_new_experiment_that_shares_the_runs(options: list[str]) -> None:
     declare([*SWEEP, f"{TAU}0.9,0.99"])
     (name,) = saved_names()
     before = run_keys(name)
     declare(["sweep", name, *options])
-    assert saved_names() == [name]
-    assert run_keys(name) > before
+    (extended,) = set(saved_names()) - {name}
+    assert run_keys(extended) > run_keys(name) == before
 
 
 def test_a_search_does_not_take_the_name_of_a_sweep_over_the_same_setting() -> None:
@@ -117,30 +113,27 @@ def test_a_search_does_not_take_the_name_of_a_sweep_over_the_same_setting() -> N
     assert without_hashes(search) == f"{without_hashes(sweep)}-search"
 
 
-def test_requesting_fewer_seeds_keeps_the_saved_seeds() -> None:
-    declare([*SWEEP, "--seeds", "3"])
-    for options in ([], ["--seeds", "1"]):
-        declare(["run", "mine", *options])
-    assert saved_names() == ["mine"]
-    assert set(Study("mine", seeds=1).results()["seed"]) == {0}
-    assert set(Study("mine").results()["seed"]) == {0, 1, 2}
-
-
-def test_a_sweep_saved_during_planning_is_backed_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    theirs = "name: mine\nrecipe: simclr_r50_300ep\n"
+def test_a_sweep_saved_during_planning_is_not_overwritten(monkeypatch: pytest.MonkeyPatch) -> None:
+    theirs = "recipe: simclr_r50_300ep\n"
 
     def save_theirs(*_: object, **_options: bool) -> None:
         saved_file("mine").parent.mkdir(parents=True, exist_ok=True)
         saved_file("mine").write_text(theirs)
 
-    monkeypatch.setattr("harness.study.study.warn_of_plan", save_theirs)
-    declare(SWEEP)
-    assert saved_file("mine").with_name("earlier-1.yaml").read_text() == theirs
+    monkeypatch.setattr("harness.study.stages.warn_of_plan", save_theirs)
+    assert main([*SWEEP, "--name", "mine"]) == 2
+    assert saved_file("mine").read_text() == theirs
 
 
-def test_a_copied_and_edited_folder_gets_its_own_tables() -> None:
-    declare(SWEEP)
+def test_a_method_that_is_edited_during_planning_is_not_saved_for_other_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.study.stages.check_custom_methods", lambda *_: shutil.copy("other/loss.py", "one"))
+    assert main(["sweep", "one/loss.py"]) == 2
+    assert saved_names() == []
+
+
+def test_a_copied_and_edited_folder_is_another_experiment() -> None:
+    declare([*SWEEP, "--name", "mine"])
     shutil.copytree(saved_file("mine").parent, saved_file("copy").parent)
-    saved_file("copy").write_text(f"{saved_file('mine').read_text()}evaluate: linear_imagenet\n")
-    assert main(["report", "copy"]) == 0
-    assert (saved_file("copy").parent / "laptop" / "copy.md").exists()
+    saved_file("copy").write_text(f"{saved_file('mine').read_text()}evaluate: knn\n")
+    assert Study("copy").experiments[0].name == "copy"
+    assert run_keys("copy") != run_keys("mine")

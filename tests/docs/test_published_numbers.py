@@ -14,7 +14,7 @@ from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.formats.markdown import escape_markdown
 from harness.reporting.formats.notes import describe_origin
-from harness.study.targets import resolve_findings
+from harness.study.resolved import resolve_findings
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 from tests.support.messages import mentions

@@ -39,7 +39,7 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0
     after = end_times(runs)
     assert {key: after[key] for key in before} == before
-    for file in ("mine/laptop/supporting/mine.details.csv", "mine/laptop/supporting/mine.best.details.csv"):
+    for file in ("mine/supporting/mine.details.csv", "mine/supporting/mine.best.details.csv"):
         found, expected = ((one.home / "experiments" / file).read_text() for one in (checkout, undisturbed))
         assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))

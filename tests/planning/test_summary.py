@@ -12,6 +12,7 @@ from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.planning.plan import run_title
 from harness.planning.summary import PROFILE_MARK
+from harness.study.stages import summarize_study
 from harness.study.study import Study
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
@@ -27,7 +28,7 @@ def _here(own_checkout: Path, without_ray: None, monkeypatch: pytest.MonkeyPatch
 
 def read_values(study: Study) -> dict[str, str]:
     """Return the values that a study's summary shows, by the name of their setting."""
-    return dict(re.findall(r"([\w.]+)=(\S+)", "\n".join(study.summarize(study.plan()))))
+    return dict(re.findall(r"([\w.]+)=(\S+)", "\n".join(summarize_study(study.resolved, study.plan()))))
 
 
 def test_the_readmes_dry_runs_have_at_most_12_lines_and_no_keys(capsys: pytest.CaptureFixture[str]) -> None:

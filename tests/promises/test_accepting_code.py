@@ -20,7 +20,7 @@ from tests.support.stress.workspace import IMAGES, METHOD, Workspace, write_vers
 pytestmark = pytest.mark.slow
 TRAINING = "run byol --name mine"
 REASON = "harmless"
-ACCEPT = f"accept-code mine --reason {REASON}"
+ACCEPT = f"accept-code mine --reason {REASON} --yes"
 
 
 def read_pretraining(workspace: Workspace) -> dict[str, str]:
@@ -53,7 +53,7 @@ def test_accepted_results_stay_unchanged_until_the_next_edit(workspace: Workspac
 
     write_version(TRAINING_CODE, 2)
     assert TRAINING_CODE in workspace.show("mine").warnings
-    workspace.do("accept-code mine --reason again")
+    workspace.do("accept-code mine --reason again --yes")
     workspace.do("report mine")
     assert mentions(read_notes(workspace), REASON, "again")
 

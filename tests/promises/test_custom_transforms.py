@@ -17,7 +17,6 @@ from harness.cli import main
 from harness.planning.cost import read_network_costs
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.study.slurm_job import open_job, write_job
-from harness.study.targets import resolve_request
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, SHORT_UPDATES, read_scores, run_here, watch_updates
@@ -111,7 +110,7 @@ def test_a_job_keeps_the_transform_that_was_submitted(project: Path) -> None:
     folder = write_job(study.resolved, project / "home")
     Path("mine.py").unlink()
     with open_job(folder) as job:
-        (table_spec,) = resolve_request(job.request, job.profile).table_specs
+        (table_spec,) = job.table_specs
     assert list(table_spec.runs()) == [key]
 
 

@@ -1,4 +1,4 @@
-"""A command always gives its experiment the same default name, and never the name of a different experiment."""
+"""A default name follows from the content and the inputs of an experiment, so no other experiment gets it."""
 
 from __future__ import annotations
 
@@ -72,40 +72,51 @@ def test_a_method_file_may_have_a_name_that_is_reserved_for_tables() -> None:
     assert len(Study("table_loss.py").experiments) == 1
 
 
-@pytest.mark.parametrize("other", [SECOND, f"{FIRST} --evaluate knn", f"{FIRST} --first-seed 100"])
+@pytest.mark.parametrize(
+    "other",
+    [
+        SECOND,
+        f"{FIRST} --evaluate knn",
+        f"{FIRST} --first-seed 100",
+        f"{FIRST} --seeds 2",
+        f"{FIRST} --profile imagenet",
+    ],
+)
 def test_a_different_sweep_gets_another_name(other: str) -> None:
     assert len(save(FIRST) | save(other)) == 2
     assert save(FIRST) == save(other) == set()
 
 
-def test_seeds_labels_and_spelling_do_not_change_a_name() -> None:
-    for command in (FIRST, SECOND):
-        name = save(command)
-        assert save(f"{command} --seeds 2 --label tau=EMA --caption Mine --test all --wide") == name
-        assert main(["report", *name, "--caption", "Other"]) == 0
-        assert save(command.replace("tau", "objective.tau_base")) == set()
+def test_table_options_spelling_and_the_order_of_overrides_do_not_change_a_name() -> None:
+    assert save(f"{FIRST} --set epochs=3 --set lr=0.1")
+    assert not save(f"{FIRST} --set lr=0.1 --set epochs=3 --seeds 1 --label tau=EMA --caption Mine --test all --wide")
+    assert not save("byol --grid objective.tau_base=0.9,0.99 epochs=3 lr=0.1 --cell untrained --snapshot-every 1")
 
 
-def test_an_edited_method_keeps_its_name_and_a_namesake_gets_another() -> None:
+def test_options_give_an_experiment_with_a_default_name_another_name() -> None:
+    (name,) = save(FIRST)
+    assert save(f"{name} --seeds 2") - {name}
+    assert not save(f"{FIRST} --seeds 2")
+
+
+def test_a_method_counts_by_its_code_and_an_edit_is_mentioned(capsys: pytest.CaptureFixture[str]) -> None:
     for folder in ("one", "other"):
         Path(folder).mkdir()
         shutil.copy(EXAMPLE_METHODS["vicreg"], Path(folder, "loss.py"))
-    one, other = save("one/loss.py"), save("other/loss.py")
-    assert len(one | other) == 2
-    for folder, name in (("other", other), ("one", one)):
-        shutil.copy(EXAMPLE_METHODS["barlow_twins"], Path(folder, "loss.py"))
-        assert save(f"{folder}/loss.py") == name
+    (name,) = save("one/loss.py")
+    assert not save("other/loss.py")
+    shutil.copy(EXAMPLE_METHODS["barlow_twins"], "one/loss.py")
+    assert save("one/loss.py") - {name}
+    assert mentions(capsys.readouterr().err, "one/loss.py", name)
 
 
-def test_checkpoints_count_by_their_paths(monkeypatch: pytest.MonkeyPatch) -> None:
-    names = []
-    for folder in ("one", "other", "one"):
-        Path(folder).mkdir(exist_ok=True)
-        with monkeypatch.context() as inside:
-            inside.chdir(folder)
-            torch.save(ResNet("resnet_tiny").state_dict(), "last.pth")
-            names.append(save("--encoder last.pth").pop())
-    assert names[0] == names[2] != names[1]
+def test_checkpoints_count_by_their_weights() -> None:
+    names: set[str] = set()
+    for _ in range(2):
+        torch.save(ResNet("resnet_tiny").state_dict(), "last.pth")
+        names |= save("--encoder last.pth")
+        assert not save("--encoder last.pth")
+    assert len(names) == 2
 
 
 def test_a_name_depends_on_nothing_that_was_run_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,7 +127,7 @@ def test_a_name_depends_on_nothing_that_was_run_before(tmp_path: Path, monkeypat
 
 def test_a_default_name_never_replaces_the_experiment_of_another_command(capsys: pytest.CaptureFixture[str]) -> None:
     (name,) = save(FIRST)
-    assert save(f"simclr --name {name}") == {name}
+    assert name in save(f"simclr --name {name} --replace")
     named = read_definitions()
     assert main(["sweep", *FIRST.split()]) == 2
     assert mentions(capsys.readouterr().err, name, "--name")
@@ -131,7 +142,7 @@ def test_a_name_that_is_taken_during_planning_is_not_overwritten(monkeypatch: py
         if waiting:
             save(waiting.pop())
 
-    monkeypatch.setattr("harness.study.study.warn_of_plan", save_the_other_sweep)
+    monkeypatch.setattr("harness.study.stages.warn_of_plan", save_the_other_sweep)
     assert main(["sweep", *FIRST.split()]) == 2
     assert Study(name).experiments[0].methods == ("simclr",)
 
@@ -162,12 +173,5 @@ def test_two_sweeps_of_one_study_get_different_names() -> None:
 
 
 def test_listing_the_usual_seeds_does_not_change_a_name() -> None:
-    save(FIRST)
+    save(f"{FIRST} --seeds 3")
     assert save(f"{FIRST} seed=0,1,2") == set()
-
-
-def test_restoring_an_earlier_definition_keeps_the_name_with_its_command() -> None:
-    (name,) = save(FIRST)
-    save("byol-tau --grid tau=0,1")
-    assert save(str(saved_file(name).with_name("earlier-1.yaml"))) == {name}
-    assert save(FIRST) == set()

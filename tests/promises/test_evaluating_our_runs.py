@@ -58,7 +58,7 @@ def test_evaluate_uses_the_finished_seeds_and_never_pretrains(workspace: Workspa
     assert mentions(workspace.do("evaluate mine --seeds 3", code=2).warnings, "mine", 2, 3)
     assert mentions(workspace.do("run later --seeds 3", code=2).warnings, "mine", 2, 3)
     assert cheap_runs.work == work, "the run has this evaluation already"
-    assert "import" not in (workspace.home / "experiments/later/laptop/supporting/later.notes.md").read_text()
+    assert "import" not in (workspace.home / "experiments/later/supporting/later.notes.md").read_text()
 
 
 def test_runs_with_different_seeds_keep_them_and_are_not_paired(workspace: Workspace) -> None:

@@ -75,7 +75,7 @@ def test_no_file_contains_hidden_test_results(write_record: Callable[..., Record
     declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
     finish(write_record, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
     assert main(["report", "mine"]) == 0
-    folder = Path("home/experiments/mine/laptop")
+    folder = Path("home/experiments/mine")
     supporting = ("supporting/mine.details.csv", "supporting/mine.numbers.tex")
     for name in ("index.html", "mine.csv", "mine.md", "mine.tex", *supporting):
         text = (folder / name).read_text()

@@ -119,7 +119,7 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
     assert row["baseline"] == simclr
     assert row[["difference", "difference_low", "difference_high"]].tolist() == pytest.approx([difference, *interval])
 
-    folder = Path("home/experiments/barlow/laptop")
+    folder = Path("home/experiments/barlow")
     shutil.rmtree(folder)
     assert main(["report", "barlow"]) == 0
     endings = ("csv", "md", "tex", "svg", "png", "pdf", "figure.tex")
@@ -137,7 +137,7 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
 @needs_pdflatex
 def test_a_paper_typesets_the_table_the_figure_and_a_number() -> None:
     scores = compare_with_simclr("--method", "byol")["ours"]
-    shutil.copytree("home/experiments/barlow/laptop", "paper")
+    shutil.copytree("home/experiments/barlow", "paper")
     Path("paper/main.tex").write_text(PAPER.replace("CELL", scores.index[0]))
     document = compile_latex(Path("paper/main.tex").resolve())
     assert "barlow.pdf" in document.log

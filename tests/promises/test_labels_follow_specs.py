@@ -15,6 +15,7 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
+from harness.study.stages import summarize_study
 from harness.study.study import Study
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.messages import mentions, raises_naming
@@ -52,7 +53,7 @@ def read_views(table: TableSpec, setting: str) -> dict[str, list[float]]:
 def summarize(*targets: str, **options: Any) -> list[str]:
     study = Study(targets, seeds=1, **options)
     estimate = study.plan()
-    return [*study.summarize(estimate), *estimate.notes]
+    return [*summarize_study(study.resolved, estimate), *estimate.notes]
 
 
 # Presets of augmentations

@@ -177,7 +177,7 @@ def test_a_grid_changes_that_setting_of_a_saved_experiment() -> None:
 @pytest.mark.soak
 def test_a_report_of_other_settings_leaves_the_tables_of_a_name() -> None:
     run_here(RECIPE, *SHORT, "--name", "study")
-    table = Path("home/experiments/study/laptop/supporting/study.details.csv")
+    table = Path("home/experiments/study/supporting/study.details.csv")
     before = table.read_text()
     assert main(["report", "study", "--grid", "optimizer.base_lr=0.5,1.0"]) == 0
     assert table.read_text() == before
@@ -259,7 +259,7 @@ def test_best_and_the_name_of_a_method_stand_for_winners(capsys: Capture) -> Non
     assert list(list_pretrainings("study", cell="best")) == [best]
     assert set(harness.results("study", baseline="best")["baseline"].dropna()) == {best}
 
-    notes = Path("home/experiments/study/laptop/supporting/study.notes.md").read_text()
+    notes = Path("home/experiments/study/supporting/study.notes.md").read_text()
     edges = describe_edges(expand_table("study", "laptop"), winners)
     assert [notes.count(edge) for edge in edges] == [1, 1], "both winners are at an edge of the grid"
     assert "predictor" in said.rpartition("|")[2], "SimCLR has none"
@@ -275,7 +275,7 @@ def test_a_requeued_job_runs_what_was_submitted(submit: Callable[..., list[str]]
 
     write_method(weight=2.0)
     run_here("--method", "mine.py", *SHORT, "--name", "study")
-    table = Path("home/experiments/study/laptop/supporting/study.details.csv").read_text()
+    table = Path("home/experiments/study/supporting/study.details.csv").read_text()
     recipe = Path("experiments/recipes", f"{RECIPE}.yaml")
     text = recipe.read_text()
     recipe.write_text(text.replace("momentum: 0.9", "momentum: 0.8"))
@@ -284,7 +284,7 @@ def test_a_requeued_job_runs_what_was_submitted(submit: Callable[..., list[str]]
     assert not updates
     recipe.write_text(text)
     assert read_weights("study:mine") != submitted
-    assert Path("home/experiments/study/laptop/supporting/study.details.csv").read_text() == table
+    assert Path("home/experiments/study/supporting/study.details.csv").read_text() == table
 
 
 @pytest.mark.soak
@@ -294,7 +294,7 @@ def test_a_submitted_search_tests_its_winner(submit: Callable[..., list[str]]) -
     )
     assert main(job) == 0
     assert (RECIPE, 1, TEST_SCORE) in read_scores("s")
-    assert Path("home/experiments/s/laptop/s.best.md").exists()
+    assert Path("home/experiments/s/s.best.md").exists()
 
 
 @pytest.mark.slow
@@ -465,7 +465,7 @@ def test_results_need_neither_their_images_nor_their_code_and_hold_no_source() -
     write_jpeg_digits(Path("birds"), most_per_split=150)
     write_method()
     run_here("--method", "mine.py", *SHORT, "--data", "birds", "--name", "study")
-    table = Path("home/experiments/study/laptop/supporting/study.details.csv")
+    table = Path("home/experiments/study/supporting/study.details.csv")
     numbers = table.read_text()
     for path in ("birds", "home/data/birds"):
         shutil.rmtree(path)
@@ -477,7 +477,7 @@ def test_results_need_neither_their_images_nor_their_code_and_hold_no_source() -
     commands = ["report study", "export results", "clean --yes", "report study --from results.json.gz"]
     assert os.spawnl(os.P_WAIT, sys.executable, sys.executable, "-c", f"COMMANDS = {commands}; {script}") == 0
     assert table.read_text() == numbers
-    assert Path("home/experiments/study/laptop-from-results/supporting/study.details.csv").read_text() == numbers
+    assert Path("tables/built/laptop-from-results/supporting/study.details.csv").read_text() == numbers
     in_mlflow = [path.read_bytes() for path in (Path("home/mlflow.db"), *Path("home/artifacts").rglob("*.*"))]
     for content in (gzip.decompress(Path("results.json.gz").read_bytes()), *in_mlflow):
         assert b"hunter2" not in content

@@ -45,7 +45,14 @@ def bench(
 def test_a_few_random_commands_keep_the_rules(bench: Bench) -> None:
     commands = RandomCommands(bench, seed=44)
     commands.begin()
-    for step in (commands.edit, commands.remove, commands.look, commands.repeat, commands.run_without_name):
+    for step in (
+        commands.edit,
+        commands.remove,
+        commands.look,
+        commands.repeat,
+        commands.run_without_name,
+        commands.repeat_earlier,
+    ):
         step()  # each step asserts the rules
     assert bench.truths, "no number was compared with that of a new results directory"
 

@@ -58,7 +58,7 @@ def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
     study = harness.Study(["table5b", "table19"], seeds=3)
     keys = [run.key for run in study.plan().plan.runs]
     for record in ResultsFile(RECORDED).list_records(keys):
-        study.site.runs.write(record)
+        study.resolved.site.runs.write(record)
     assert set(harness.results("table5b")["seed"]) == {0, 1, 2}
     assert set(harness.results("table19")["seed"]) == {0}, "it shares only some runs with Table 5b"
     assert set(harness.results("table19", source=RECORDED)["seed"]) == {0, 1, 2}

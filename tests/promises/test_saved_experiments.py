@@ -1,9 +1,10 @@
-"""A saved experiment holds all that is needed to repeat it, and a command changes only what it names."""
+"""A saved experiment holds all that is needed to repeat it, and changes only by --replace."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -12,9 +13,10 @@ import pytest
 from tests.support.messages import mentions
 from tests.support.programs.slurm import FakeSlurm
 from tests.support.stress.cheap_runs import CheapRuns
-from tests.support.stress.workspace import Workspace
+from tests.support.stress.workspace import METHOD, Workspace, write_version
+from tests.support.stress.written_files import read_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("without_ray")]  # `--debug` saves only named experiments
+pytestmark = pytest.mark.usefixtures("without_ray", "drawn_figures")
 SWEEP = "run byol --grid tau=0.9,0.99 --name mine"
 SEARCH = "run byol --over lr=0.1,0.2 --name tuned"
 OTHER_PROFILE = """\
@@ -33,12 +35,19 @@ def _other_profile(workspace: Workspace) -> None:
     (workspace.root / "experiments/profiles/other.yaml").write_text(OTHER_PROFILE)
 
 
-def read_table(workspace: Workspace, name: str, profile: str = "laptop") -> dict[str, str]:
-    """Return the text of a table's files, by their endings."""
-    folders = [*workspace.home.glob(f"experiments/*/{profile}"), workspace.root / "tables/built" / profile]
-    files = [file for folder in folders for file in (*folder.glob("*"), *folder.glob("supporting/*"))]
-    endings = {f"{name}.{ending}": ending for ending in ("md", "tex", "csv", "numbers.tex")}
-    return {endings[file.name]: file.read_text() for file in files if file.name in endings}
+def read_table(workspace: Workspace, name: str, folder: str = "") -> dict[str, str]:
+    """Return the text of a table's files, by their endings. A table of the papers needs its `folder`."""
+    parent = (
+        workspace.root / "tables/built" / folder if folder else workspace.home / "experiments" / name.partition(".")[0]
+    )
+    files = {ending: parent / f"{name}.{ending}" for ending in ("md", "tex", "csv")}
+    return {ending: file.read_text() for ending, file in files.items() if file.exists()}
+
+
+def replace_name(workspace: Workspace, command: str) -> str:
+    """Give a command with --replace, and return the new name of the former experiment."""
+    (former,) = re.findall(r"is now (\S+)", workspace.do(f"{command} --replace").output)
+    return former
 
 
 def read_plan(workspace: Workspace, arguments: str) -> tuple[str, int, int]:
@@ -53,177 +62,266 @@ def read_states(workspace: Workspace) -> dict[tuple[str, str], str]:
     return {(words[0], words[1]): " ".join(words[4:]) for words in map(str.split, lines)}
 
 
-def test_a_name_means_the_profile_precision_and_seeds_that_it_ran_with(
-    workspace: Workspace, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("command", "difference"),
+    [
+        ("run mine --seeds 2", "seeds"),
+        ("report mine --seeds 2", "seeds"),
+        ("plan mine --profile other", "profile"),
+        ("run mine --set lr=0.1", "optimizer.base_lr"),
+        ("run byol --grid tau=0.5,0.9,0.99 --name mine", "objective.tau_base"),
+    ],
+)
+def test_a_name_never_gets_other_runs_unasked(workspace: Workspace, command: str, difference: str) -> None:
+    workspace.do(f"{SWEEP} --cell untrained")
+    files = read_files(workspace)
+    assert mentions(
+        workspace.do(command, code=2).warnings.replace(".", " . "), *difference.split("."), "--replace", "--name"
+    )
+    assert read_files(workspace) == files
+
+
+def test_replacing_keeps_the_former_experiment_even_if_the_new_one_is_interrupted(
+    workspace: Workspace, cheap_runs: CheapRuns
 ) -> None:
+    workspace.do(f"{SWEEP} --caption Single")
+    written = read_table(workspace, "mine")
+    numbers = workspace.show("mine").numbers
+    cheap_runs.interrupt_at = cheap_runs.work + 3
+    (former,) = re.findall(r"is now (byol-tau-\w{4})", workspace.do("run mine --seeds 3 --replace", code=130).output)
+    cheap_runs.interrupt_at = None
+    assert (workspace.home / "experiments" / former / "mine.md").read_text() == written["md"]
+    assert workspace.show(former).numbers == numbers
+    assert "Single" not in workspace.do("report mine").output
+    workspace.do(SWEEP, code=2)
+    assert mentions(workspace.do("sweep byol --grid tau=0.9,0.99").output, former, "Single")
+    assert read_states(workspace)["mine", "laptop"].startswith("interrupted")
+
+
+@pytest.mark.slow
+def test_replacing_back_and_forth_loses_no_file(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine --caption First")
+    first = replace_name(workspace, "run mine --seeds 2")
+    replace_name(workspace, "run mine --seeds 1 --caption Second")
+    second = replace_name(workspace, "run mine --seeds 2")
+    assert "First" in workspace.do(f"report {first}").output
+    assert "Second" in workspace.do(f"report {second}").output
+
+
+@pytest.mark.slow
+def test_a_damaged_file_is_replaced_only_on_request_and_kept(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine")
+    (workspace.home / "experiments/mine/experiment.yaml").write_text("seeds: {")
+    workspace.do("run byol --name mine", code=2)
+    former = replace_name(workspace, "run byol --name mine")
+    assert (workspace.home / "experiments" / former / "experiment.yaml").read_text() == "seeds: {"
+
+
+@pytest.mark.slow
+def test_a_name_means_its_profile_precision_and_seeds(workspace: Workspace, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setenv("HARNESS_PRECISION", "float32")
         workspace.do("run byol --name mine --profile other --seeds 2")
-    written = read_table(workspace, "mine", "other")
+    written = read_table(workspace, "mine")
+    monkeypatch.setenv("PROFILE", "imagenet")
     assert read_plan(workspace, "mine") == ("other", 2, 0)
+    assert read_plan(workspace, "byol")[0] == "imagenet"
     workspace.do("report mine")
-    assert read_table(workspace, "mine", "other") == written != {}
+    assert read_table(workspace, "mine") == written != {}
     workspace.do("explain mine:byol:1")
     workspace.do("export mine --seed 1")
     assert read_plan(workspace, "--encoder mine")[:2] == ("other", 2)
-    assert read_plan(workspace, "mine --profile laptop") == ("laptop", 2, 4 + 2), "with the untrained encoder"
-    assert set(workspace.show("mine", profile="imagenet").frame["precision"]) == {"bfloat16"}
-
-    assert read_plan(workspace, "byol --name mine")[:2] == ("laptop", 1), "a full command inherits no cost"
-    assert mentions(workspace.do("plan mine table5b", code=2).warnings, "other", "laptop", "--profile")
-
-
-def test_a_name_with_several_profiles_needs_one(workspace: Workspace) -> None:
-    workspace.do("run byol --name mine --seeds 2")
-    workspace.do("run byol --name mine --profile other")
-    for command in ("run mine", "report mine", "status mine", "export mine", "evaluate mine", "clean mine --yes"):
-        assert mentions(workspace.do(command, code=2).warnings, "laptop", "other", "--profile")
-    assert read_plan(workspace, "mine --profile laptop") == ("laptop", 2, 0)
-    assert read_plan(workspace, "mine --profile other") == ("other", 1, 0)
-    for command in ("report", "status"):
-        assert mentions(workspace.do(f"{command} mine --profile laptop").warnings, "--profile other")
-    workspace.do("clean mine --profile laptop --yes")
-    assert read_plan(workspace, "mine") == ("other", 1, 0)
+    assert read_plan(workspace, "mine --profile laptop --name small") == ("laptop", 2, 4 + 2), (
+        "with the untrained encoder"
+    )
+    assert mentions(workspace.do("plan mine table5b", code=2).warnings, "other", "imagenet", "--profile")
+    assert mentions(workspace.do("export mine --profile laptop", code=2).warnings, "--profile other")
+    monkeypatch.setenv("HARNESS_PRECISION", "float16")
+    assert mentions(workspace.do("plan mine", code=2).warnings, "float32", "float16")
 
 
-@pytest.mark.parametrize("grid", ["tau=0,1 --set epochs=3", "lr=0.1,0.2"], ids=["same cells", "other cells"])
-def test_a_redefinition_leaves_the_table_of_another_profile(workspace: Workspace, grid: str) -> None:
-    workspace.do("sweep byol --grid tau=0,1 --name mine --profile other")
-    written = read_table(workspace, "mine", "other")
-    workspace.do(f"sweep byol --grid {grid} --name mine")
-    workspace.do("report mine --profile other")
-    assert read_table(workspace, "mine", "other") == written != {}
-    workspace.do("run mine --profile other")
-    assert read_table(workspace, "mine", "other") != written
+@pytest.mark.slow
+def test_a_precision_that_changes_no_run_changes_no_experiment(
+    workspace: Workspace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workspace.do("run byol --name mine")
+    monkeypatch.setenv("HARNESS_PRECISION", "float16")
+    assert read_plan(workspace, "mine") == ("laptop", 1, 0)
 
 
+@pytest.mark.slow
 def test_a_table_of_the_papers_inherits_no_profile(workspace: Workspace) -> None:
     workspace.do("run 1a --profile other --cell byol")
     assert read_plan(workspace, "1a")[0] == "laptop"
     assert mentions(workspace.do("status 1a").warnings, "table1a", "--profile other")
 
 
-def test_repeating_a_command_keeps_its_table(workspace: Workspace) -> None:
-    workspace.do(f"{SWEEP} --seeds 2 --label tau=Decay --plus-minus std --test all")
-    workspace.do("report mine --caption Slow --wide")
+@pytest.mark.slow
+def test_later_table_options_are_only_printed_until_they_are_saved(workspace: Workspace) -> None:
+    workspace.do(f"{SWEEP} --label tau=Decay --plus-minus std")
+    files = read_files(workspace)
+    for command in ("report mine", "run mine", SWEEP):
+        assert mentions(workspace.do(f"{command} --caption Slow").output, "Slow", "Decay", "--replace")
+        assert "Slow" not in workspace.do(command).output
+    assert read_files(workspace) == files
+    workspace.do("report mine --caption Slow --replace")
     written = read_table(workspace, "mine")
-    definition = (workspace.home / "experiments/mine/experiment.yaml").read_text()
+    assert mentions(written["md"], "Slow", "Decay")
     workspace.do(SWEEP)
     assert read_table(workspace, "mine") == written
-    assert (workspace.home / "experiments/mine/experiment.yaml").read_text() == definition
-    workspace.do(f"{SWEEP} --label tau=")
+    workspace.do("report mine --label tau= --replace")
     assert "Decay" not in read_table(workspace, "mine")["md"]
+    assert len(list(workspace.home.glob("experiments/*/experiment.yaml"))) == 1
 
 
-def test_repeating_a_copy_keeps_its_own_texts(workspace: Workspace) -> None:
+@pytest.mark.slow
+def test_a_derived_experiment_inherits_the_labels_but_not_the_caption(workspace: Workspace) -> None:
     workspace.do(f"{SWEEP} --label tau=First --caption Original")
-    copy = "run mine --set epochs=4 --name longer"
+    for number, options in enumerate(["--seeds 2", "--set epochs=4", "--profile other"]):
+        printed = workspace.do(f"run mine {options} --name copy{number}").output
+        assert [word for word in ("First", "Original") if word in printed] == ["First"]
+    assert "Original" in workspace.do("run mine --name same").output
+    copy = "run mine --set epochs=5 --name longer"
     workspace.do(f"{copy} --label tau=Second --caption Longer")
-    written = read_table(workspace, "longer")
-    workspace.do(copy)
-    assert read_table(workspace, "longer") == written
-    assert "Longer" not in workspace.do("run mine --set epochs=5 --name longer").output
+    assert mentions(workspace.do(copy).output, "Second", "Longer")
 
 
-def test_cells_without_results_do_not_count_in_the_stated_seeds(workspace: Workspace) -> None:
-    file = workspace.root / "tables/built/laptop/table5b.md"
-    workspace.do("run 5b --cell byol,simclr,untrained --seeds 2")
-    caption = file.read_text().splitlines()[0]
-    workspace.do("report 5b")
-    assert file.read_text().splitlines()[0] == caption
+@pytest.mark.slow
+def test_a_label_does_not_move_to_another_file_of_the_same_name(workspace: Workspace) -> None:
+    for version, folder in enumerate(("v1", "v2")):
+        write_version(METHOD, version)
+        Path(folder).mkdir()
+        shutil.copy(METHOD, f"{folder}/loss.py")
+    workspace.do("run v1/loss.py simclr --label v1/loss.py=Older --name mine")
+    assert "Older" not in workspace.do("run mine --method v2/loss.py --name next").output
+    assert mentions(
+        workspace.do("run v2/loss.py --label v1/loss.py=Older", code=2).warnings, "v1/loss.py", "v2/loss.py"
+    )
 
 
-def test_a_file_decides_what_it_says_and_what_it_no_longer_says(workspace: Workspace) -> None:
-    Path("own.yaml").write_text("methods: [byol, simclr]\nlabels: {byol: First}\ncaption: Old\n")
-    workspace.do("run own.yaml --label simclr=Second")
-    Path("own.yaml").write_text("methods: [byol, simclr]\n")
-    workspace.do("run own.yaml")
-    table = read_table(workspace, "own")["md"]
-    assert [word for word in ("First", "Second", "Old") if word in table] == ["Second"]
+@pytest.mark.slow
+def test_files_of_the_same_name_are_different_experiments_and_keep_their_captions(workspace: Workspace) -> None:
+    for folder, epochs in (("cifar", 3), ("stl", 4)):
+        Path(folder).mkdir()
+        Path(folder, "ablation.yaml").write_text(f"methods: [byol]\nset: {{epochs: {epochs}}}\ncaption: On {folder}\n")
+        workspace.do(f"sweep {folder}/ablation.yaml")
+    tables = sorted(workspace.home.glob("experiments/*/*.md"))
+    assert [re.findall(r"On \w+", table.read_text()) for table in tables] == [["On cifar"], ["On stl"]]
+    assert "On stl" in workspace.do("report stl/ablation.yaml --seeds 2").output
+    Path("longer.yaml").write_text("extends: stl/ablation.yaml\nset: {epochs: 5}\n")
+    assert "On stl" not in workspace.do("report longer.yaml").output
 
 
-@pytest.mark.parametrize(
-    ("command", "name"),
-    [("run 1a --seeds 2 --name table1a-x", "table1a-x"), ("run 1a --seeds 2", "table1a")],
-)
-def test_a_report_keeps_the_seeds_that_were_run(workspace: Workspace, command: str, name: str) -> None:
-    workspace.do(command)
-    written = read_table(workspace, name)
-    workspace.do(f"report {name}")
-    assert read_table(workspace, name) == written
+@pytest.mark.slow
+def test_a_saved_file_that_was_edited_by_hand_runs_what_it_says(workspace: Workspace) -> None:
+    workspace.do("run byol --set epochs=3 --name mine")
+    file = workspace.home / "experiments/mine/experiment.yaml"
+    edited = file.read_text().replace("epochs: 3", "epochs: 4") + "caption: Brief  # mine\n"
+    file.write_text(edited)
+    workspace.do("run mine")
+    assert mentions(read_table(workspace, "mine")["md"], "Brief", "4 epochs")
+    assert file.read_text() == edited
+
+
+@pytest.mark.slow
+def test_an_unnamed_debug_command_and_a_report_save_nothing(workspace: Workspace) -> None:
+    assert "BYOL" in workspace.do("run byol --set epochs=3").output
+    assert "--replace" in workspace.do("report byol --set epochs=3 --name mine").output
+    assert not read_files(workspace)
+    workspace.do("report byol --set epochs=3 --name mine --replace")
+    assert read_table(workspace, "mine")
+
+
+def test_a_table_has_exactly_its_seeds_and_names_the_command_for_more(workspace: Workspace) -> None:
+    workspace.do("run 1a --seeds 2")
+    written = read_table(workspace, "table1a", "laptop-2seeds")
+    (command,) = re.findall(r"`harness (report .*)`", workspace.do("report 1a").output)
+    assert mentions(read_table(workspace, "table1a", "laptop")["md"], "1 seed")
+    assert read_table(workspace, "table1a", "laptop-2seeds") == written
+    assert mentions(workspace.do(command).output, "2 seeds")
+
+
+@pytest.mark.slow
+def test_a_sweep_names_the_command_for_further_seeds(workspace: Workspace) -> None:
+    workspace.do("run byol --name one")
+    workspace.do("run byol --name three --seeds 3")
     workspace.do("export results")
-    assert workspace.show(name, source="results.json.gz").numbers == workspace.show(name).numbers
-    assert set(workspace.show(name).frame["seed"]) == {0, 1}
-    assert set(workspace.show(name, seeds=1).frame["seed"]) == {0}
+    for source in ("", " --from results.json.gz"):
+        (command,) = re.findall(r"`harness (report one .*)`", workspace.do(f"report one{source}").output)
+        assert mentions(workspace.do(command).output, "Mean of 3 seeds")
+    assert set(workspace.show("one").frame["seed"]) == {0}
 
 
-def test_a_table_of_the_papers_keeps_the_further_seeds_of_one_cell(workspace: Workspace) -> None:
-    workspace.do("run 1a --seeds 2 --cell byol")
-    assert {seed for cell, seed, _ in workspace.show("1a").numbers if cell == "byol"} == {0, 1}
-    assert read_plan(workspace, "1a --cell simclr")[2] == 2, "one seed, as without the earlier command"
+@pytest.mark.slow
+def test_the_folder_of_a_papers_table_names_its_precision(
+    workspace: Workspace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARNESS_PRECISION", "float32")
+    workspace.do("run 1a --profile other --cell byol")
+    assert read_table(workspace, "table1a", "other-float32")
+    assert not read_table(workspace, "table1a", "other")
 
 
-def test_a_repeated_sweep_shows_its_unfinished_seeds_but_does_not_run_them(workspace: Workspace) -> None:
-    workspace.do(SWEEP)
-    workspace.do("run mine --seeds 2 --cell *0.99*")
-    written = read_table(workspace, "mine")
-    for command in (SWEEP, "report mine"):
-        workspace.do(command)
-        assert read_table(workspace, "mine") == written
+@pytest.mark.parametrize("target", ["1a", pytest.param("all", marks=pytest.mark.slow)])
+def test_a_wrong_results_directory_overwrites_nothing(workspace: Workspace, target: str) -> None:
+    workspace.do("run 1a")
+    workspace.do(f"report {target}")
+    built = {file: file.read_bytes() for file in (workspace.root / "tables/built").rglob("*.*")}
+    workspace.home = workspace.root / "forgotten"
+    assert mentions(workspace.do(f"report {target}").output, "forgotten", "table1a.md")
+    assert {file: file.read_bytes() for file in (workspace.root / "tables/built").rglob("*.*")} == built
 
 
-def test_exported_tables_do_not_borrow_the_seeds_of_other_experiments(workspace: Workspace) -> None:
-    workspace.do("run 5b --cell byol")
-    workspace.do("run byol --seeds 2 --name mine")
-    workspace.do("export results")
-    assert workspace.show("5b", source="results.json.gz").numbers == workspace.show("5b").numbers
-
-
-def test_a_late_job_keeps_its_precision_and_takes_nothing_from_the_table(
+@pytest.mark.slow
+def test_a_queued_job_keeps_its_name_and_its_precision(
     workspace: Workspace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("PATH", f"{FakeSlurm(tmp_path / 'slurm').folder}:{os.defpath}")
+    slurm = FakeSlurm(tmp_path / "slurm")
+    monkeypatch.setenv("PATH", f"{slurm.folder}:{os.defpath}")
     with monkeypatch.context() as patch:
         patch.setenv("HARNESS_PRECISION", "float32")
-        workspace.do("run byol --name mine --profile other --seeds 1 --submit")
-    workspace.do("run mine --seeds 2 --label byol=Ours --caption Later")
-    written = read_table(workspace, "mine", "other")
+        workspace.do("run byol --name mine --profile other --label byol=Ours --submit")
     (job,) = workspace.home.glob("jobs/*")
-    workspace.do(f"run --frozen-config {job}")
-    assert read_table(workspace, "mine", "other") == written
+    slurm.state("16\n17")
+    for command in ("run mine --seeds 2 --replace", "report mine --caption Later --replace", "clean mine --yes"):
+        assert mentions(workspace.do(command, code=2).warnings, job.name)
+    for _ in ("first start", "requeued"):
+        workspace.do(f"run --frozen-config {job}")
+        assert "Ours" in read_table(workspace, "mine")["md"]
+        assert read_plan(workspace, "mine") == ("other", 1, 0)
+    slurm.state("16")
+    workspace.do("run mine --seeds 2 --replace")
 
 
-def test_the_evaluation_of_a_run_belongs_to_the_profile_of_that_run(workspace: Workspace) -> None:
-    for profile in ("laptop", "other"):
-        workspace.do(f"run byol --name mine --profile {profile}")
-        workspace.do(f"sweep --encoder mine --profile {profile}")
-    assert len(list(workspace.home.glob("experiments/evaluate-mine-*/experiment.yaml"))) == 2
-    workspace.do("evaluate mine --profile other --name scores")
-    assert mentions(workspace.do("run scores --profile laptop", code=2).warnings, "mine", "--profile other")
+@pytest.mark.slow
+def test_a_running_command_keeps_its_name(workspace: Workspace, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = []
+
+    def interfere(*_: object, **_options: object) -> list[str]:
+        answers.extend(
+            workspace.run(*words.split()) for words in ("report mine --seeds 2 --replace", "clean mine --yes")
+        )
+        return []
+
+    monkeypatch.setattr("harness.study.stages.execute_missing", interfere)
+    workspace.do("run byol --name mine")
+    assert [answer.code for answer in answers] == [2, 2]
+    workspace.do("clean mine --yes")
 
 
-def test_a_default_name_never_states_another_value_than_its_runs(workspace: Workspace) -> None:
-    workspace.do("sweep byol --set epochs=3")
-    assert mentions(workspace.do("run byol-epochs3 --set epochs=5", code=2).warnings, "--name")
+@pytest.mark.slow
+def test_replacing_an_experiment_changes_no_evaluation_of_its_encoders(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine")
+    workspace.do("evaluate mine --evaluate knn --name scores")
+    numbers = workspace.show("scores").numbers
+    workspace.do("run mine --set epochs=3 --profile other --replace")
+    workspace.do("run scores")
+    assert workspace.show("scores").numbers == numbers != {}
+    assert mentions(workspace.show("scores").warnings, "mine")
+    workspace.do("evaluate mine --evaluate knn --name scores", code=2)
 
 
-def test_repeating_a_command_repairs_its_damaged_state(workspace: Workspace) -> None:
-    workspace.do("sweep byol --profile other")
-    (file,) = workspace.home.glob("experiments/*/saved.json")
-    file.write_text("{")
-    assert mentions(workspace.do(f"plan {file.parent.name}").warnings, "saved.json")
-    workspace.do("sweep byol --profile other")
-    assert read_plan(workspace, "byol-run") == ("other", 1, 0)
-
-
-def test_a_caption_that_was_written_into_the_saved_file_stays_with_its_profile(workspace: Workspace) -> None:
-    workspace.do("run byol --name mine --profile other")
-    with (workspace.home / "experiments/mine/experiment.yaml").open("a") as file:
-        file.write("caption: Brief\n")
-    assert "Brief" not in workspace.do("run mine --profile laptop").output
-    assert "Brief" in workspace.do("report mine --profile other").output
-
-
+@pytest.mark.slow
 def test_exported_results_know_their_profile(workspace: Workspace) -> None:
     workspace.do("run byol --name mine --profile other --seeds 2 --caption Short")
     numbers = workspace.show("mine").numbers
@@ -231,41 +329,33 @@ def test_exported_results_know_their_profile(workspace: Workspace) -> None:
     shutil.rmtree(workspace.home)
     assert workspace.show("mine", source="results.json.gz").numbers == numbers != {}
     assert "Short" in workspace.do("report mine --from results.json.gz").output
+    assert read_table(workspace, "mine", "other-from-results")
+    assert not (workspace.home / "experiments").exists()
 
 
-def test_a_caption_stays_with_its_settings_and_profile(workspace: Workspace) -> None:
-    workspace.do("run byol --set epochs=3 --name mine --caption Brief")
-    assert mentions(read_table(workspace, "mine")["md"], "Brief", "3 epochs", "digits", "1 seed")
-    assert mentions(read_table(workspace, "mine")["tex"], "Brief", "3 epochs", "digits", "1 seed")
-    assert "Brief" in workspace.do("run mine --seeds 2 --name same").output
-    assert "Brief" not in workspace.do("run mine --set epochs=4 --name longer").output
-    assert "Brief" not in workspace.do("run mine --profile other").output
-    assert "Brief" in workspace.do("report mine --profile laptop").output
-
-    copy = shutil.copytree(workspace.home / "experiments/same", workspace.home / "experiments/edited")
-    (copy / "experiment.yaml").write_text((copy / "experiment.yaml").read_text().replace("epochs: 3", "epochs: 4"))
-    assert "Brief" not in workspace.do("report edited").output
-
-    assert "Brief" in workspace.do("run mine --set epochs=4 --profile other").warnings
-    assert "Brief" not in workspace.do("report mine --profile laptop").output
+@pytest.mark.slow
+def test_an_export_does_not_overwrite_the_archive_of_other_results(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine")
+    other = shutil.copytree(workspace.home, workspace.root / "second")
+    workspace.do("export results")
+    workspace.do("run simclr --name theirs")
+    workspace.do("export results")
+    archive = Path("results.json.gz").read_bytes()
+    workspace.home = other
+    assert mentions(workspace.do("export results", code=2).warnings, "theirs", "--out")
+    assert Path("results.json.gz").read_bytes() == archive
 
 
-def test_the_caption_of_a_file_is_not_inherited_by_other_settings(workspace: Workspace) -> None:
-    Path("own.yaml").write_text("methods: [byol]\nset: {epochs: 3}\ncaption: Brief\n")
-    Path("longer.yaml").write_text("extends: own.yaml\nset: {epochs: 4}\n")
-    assert "Brief" in workspace.do("report own.yaml --seeds 2").output
-    assert "Brief" not in workspace.do("report own.yaml --set epochs=4").output
-    assert "Brief" not in workspace.do("report longer.yaml").output
-
-
+@pytest.mark.slow
 def test_the_final_table_of_a_search_follows_its_trials(workspace: Workspace) -> None:
     workspace.do("run simclr --name tuned-best")
     own = read_table(workspace, "tuned-best")
     workspace.do(f"{SEARCH} --seeds 1")
-    workspace.do("run tuned --seeds 4")
+    former = replace_name(workspace, "run tuned --seeds 4")
     final = read_table(workspace, "tuned.best")
     assert mentions(final["md"], "4 seeds")
-    for command in (SEARCH, "run tuned", "report tuned"):
+    workspace.do(f"{SEARCH} --seeds 1", code=2)
+    for command in ("run tuned", "report tuned", f"report {former}.best"):
         workspace.do(command)
         assert read_table(workspace, "tuned.best") == final
     assert read_table(workspace, "tuned-best") == own
@@ -279,13 +369,28 @@ def test_the_final_table_of_a_search_follows_its_trials(workspace: Workspace) ->
     assert mentions(workspace.do("export tuned.best", code=2).warnings, "harness run tuned")
 
 
+@pytest.mark.slow
+def test_the_final_table_takes_table_options_but_no_other_runs(workspace: Workspace) -> None:
+    workspace.do(f"{SEARCH} --seeds 1 --caption Trials")
+    for option in ("--set epochs=2", "--seeds 2", "--name other"):
+        assert mentions(workspace.do(f"run tuned.best {option}", code=2).warnings, "tuned")
+    workspace.do("report tuned.best --label nothing=Wrong --replace", code=2)
+    workspace.do("report tuned.best --caption Winners --label byol=Ours --replace")
+    workspace.do(f"{SEARCH} --seeds 1")
+    words = ("Trials", "Winners", "Ours")
+    assert [word for word in words if word in read_table(workspace, "tuned")["md"]] == ["Trials"]
+    assert [word for word in words if word in read_table(workspace, "tuned.best")["md"]] == ["Winners", "Ours"]
+
+
+@pytest.mark.slow
 def test_a_replaced_search_leaves_no_final_table(workspace: Workspace) -> None:
     workspace.do(f"{SEARCH} --seeds 1")
-    workspace.do("run simclr --name tuned")
+    workspace.do("run simclr --name tuned --replace")
     assert read_table(workspace, "tuned.best") == {}
     workspace.do("report tuned.best", code=2)
 
 
+@pytest.mark.slow
 def test_the_final_table_claims_new_seeds_only_if_it_trains(workspace: Workspace) -> None:
     workspace.do(f"{SEARCH} --seeds 1")
     assert "new seeds" in read_table(workspace, "tuned.best")["md"]
@@ -293,14 +398,7 @@ def test_the_final_table_claims_new_seeds_only_if_it_trains(workspace: Workspace
     assert "new seeds" not in read_table(workspace, "probes.best")["md"]
 
 
-def test_cleaning_a_search_removes_its_final_table(workspace: Workspace) -> None:
-    workspace.do(f"{SEARCH} --seeds 1")
-    workspace.do("clean tuned --yes")
-    assert not list(workspace.home.rglob("tuned*"))
-    records = [json.loads(file.read_text()) for file in workspace.home.glob("runs/*/attempt-*/record.json")]
-    assert [record["kind"] for record in records] == ["pretrain"] * 3
-
-
+@pytest.mark.slow
 def test_status_lists_what_was_run(workspace: Workspace, cheap_runs: CheapRuns) -> None:
     workspace.do("run 1a --cell byol")
     workspace.do(f"{SEARCH} --seeds 1 --profile other")

@@ -49,8 +49,8 @@ def executed(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
             write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return []
 
-    monkeypatch.setattr("harness.study.study.execute_missing", run)
-    monkeypatch.setattr(Study, "report", lambda _: Report({}))  # figures and MLflow take seconds
+    monkeypatch.setattr("harness.study.stages.execute_missing", run)
+    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))  # figures and MLflow take seconds
     return found
 
 
@@ -86,8 +86,8 @@ def scorers(
                     )
         return []
 
-    monkeypatch.setattr("harness.study.study.execute_missing", run)
-    monkeypatch.setattr(Study, "report", lambda _: Report({}))
+    monkeypatch.setattr("harness.study.stages.execute_missing", run)
+    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))
     return found
 
 

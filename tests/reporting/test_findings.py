@@ -19,8 +19,8 @@ from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.study.report import build_tables
+from harness.study.resolved import ResolvedStudy
 from harness.study.study import Study
-from harness.study.targets import ResolvedStudy
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction

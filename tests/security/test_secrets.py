@@ -157,7 +157,7 @@ def test_successful_commands_print_no_password(
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
     assert "https://***@mlflow.example/base" in said.out
-    assert (checkout / "home/experiments/rates/laptop/index.html").exists()
+    assert (checkout / "home/experiments/rates/index.html").exists()
     assert PART not in said.out + said.err
     assert kept(checkout) == []
 

@@ -180,7 +180,7 @@ def test_the_functions_for_notebooks_import_nothing_from_the_working_folder(
     def start_child(*_: object, **__: object) -> None:
         raise ConfigError(f"exit code {subprocess.call(child)}")
 
-    monkeypatch.setattr("harness.study.study.execute_missing", start_child)
+    monkeypatch.setattr("harness.study.stages.execute_missing", start_child)
     with pytest.raises(ConfigError, match="exit code 0"):
         harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.9]})
     assert evidence.read_text() == ""

@@ -14,7 +14,6 @@ from harness.config.experiment.reading import saved_names
 from harness.execution import method_check
 from harness.planning.site import read_site
 from harness.study.report import Report
-from harness.study.study import Study
 from harness.tracking.records import METHOD_CHECKS_FOLDER
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
 from tests.support.messages import mentions
@@ -43,8 +42,8 @@ class Whitened(Method):
 
 @pytest.fixture(autouse=True)
 def _start_nothing(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
-    monkeypatch.setattr(Study, "report", lambda _: Report({}))
+    monkeypatch.setattr("harness.study.stages.execute_missing", Mock(return_value=[]))
+    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))
     monkeypatch.setattr("harness.study.smoke_test.run.ensure_datasets", lambda *_: pytest.fail("it went on"))
 
 
@@ -110,7 +109,7 @@ def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.Monk
     """Check that a missing package ends the command only if this machine executes the runs."""
     Path("mine.py").write_text(GLOBAL_QUEUE.replace("@method(", "@method(requires=('absent==1.0',), "))
     assert main(SWEEP.split()) == 2
-    monkeypatch.setattr("harness.study.study.read_site", lambda: replace(read_site(), ray_address="head:6379"))
+    monkeypatch.setattr("harness.study.resolved.read_site", lambda: replace(read_site(), ray_address="head:6379"))
     assert main(SWEEP.split()) == 0
 
 

@@ -117,7 +117,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert together == evaluation_keys("a") | evaluation_keys("b") | evaluation_keys("c")
     assert list(together) == ["mine", "byol", "vicreg"]
     assert main(["report", "together"]) == 0
-    lines = (tmp_path / "home" / "experiments" / "together" / "laptop" / "together.md").read_text().splitlines()
+    lines = (tmp_path / "home" / "experiments" / "together" / "together.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
     assert rows[2:] == ["mine", "BYOL", "VICReg", UNTRAINED_TITLE]
 

@@ -205,7 +205,7 @@ def test_an_export_fails_if_the_storage_hides_a_run(
 def test_an_untrained_row_alone_does_not_replace_a_table() -> None:
     """Check a table in which one row is unaffected by the change of its recipe."""
     assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0
-    table = Path("experiments/mine/laptop/mine.md")
+    table = Path("experiments/mine/mine.md")
     recipe = Path("experiments/recipes/byol_r50_300ep.yaml")
     before = table.read_text()
     recipe.write_text(recipe.read_text().replace("momentum: 0.9", "momentum: 0.8"))

@@ -26,9 +26,9 @@ from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.table import build_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.report import report_folder
+from harness.study.resolved import ResolvedStudy
 from harness.study.sharing import unpack_definition
 from harness.study.study import Study
-from harness.study.targets import ResolvedStudy
 from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT

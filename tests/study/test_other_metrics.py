@@ -74,8 +74,8 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
                 write_record(cell_seed.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})
         return []
 
-    monkeypatch.setattr("harness.study.study.execute_missing", run)
-    monkeypatch.setattr(Study, "report", lambda _: Report({}))  # figures take seconds
+    monkeypatch.setattr("harness.study.stages.execute_missing", run)
+    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))  # figures take seconds
     return found
 
 

@@ -28,6 +28,7 @@ from harness.reporting.formats.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.sharing import export_results
+from harness.study.stages import summarize_study
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
@@ -92,7 +93,7 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
     listed = Mock(wraps=list_runs)
     monkeypatch.setattr("harness.planning.plan.list_runs", listed)
-    monkeypatch.setattr("harness.study.study.list_runs", listed)
+    monkeypatch.setattr("harness.study.stages.list_runs", listed)
 
     assert main([command, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
     (table_spec,) = listed.call_args.args[0]
@@ -149,7 +150,7 @@ def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
     planned = study.plan().notes[0]
     noted = " ".join(study.report().tables["slow"].layout.notes)
     assert mentions(planned, "optimizer.base_lr", 0.05)
-    assert any(mentions(line, "digits*") for line in study.summarize(study.plan()))
+    assert any(mentions(line, "digits*") for line in summarize_study(study.resolved, study.plan()))
     assert ("crop_scale" in planned, "crop_scale" in noted) == (False, True)
 
 
@@ -167,7 +168,7 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
     assert render_details(Study("mine").report().tables["mine"]) == table
     export_results(Path("results.json"))
     monkeypatch.setenv("HARNESS_HOME", "empty")
-    for source in ("results.json", study.site.tracking_uri):
+    for source in ("results.json", study.resolved.site.tracking_uri):
         assert render_details(Study("mine", source=source).report().tables["mine"]) == table
 
 

@@ -33,7 +33,7 @@ GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.
 
 def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
     """Return the cell, metric and value of each number in the table of a sweep, in order."""
-    with (tmp_path / "experiments" / sweep / "laptop" / "supporting" / f"{sweep}.details.csv").open() as file:
+    with (tmp_path / "experiments" / sweep / "supporting" / f"{sweep}.details.csv").open() as file:
         rows = [row for row in csv.DictReader(file) if row["ours"]]
     return [(row["cell"], row["metric"].removeprefix("linear."), float(row["ours"])) for row in rows]
 
@@ -67,12 +67,12 @@ def test_all_test_results_on_request(
     """Check that `--test all` shows the test result of every cell, and that only the sweep's own folder is used."""
     used: list[Path] = []
     monkeypatch.setattr("harness.study.report.check_tables_writable", used.append)
-    (tmp_path / "experiments" / "open" / "laptop").mkdir(parents=True)
+    (tmp_path / "experiments" / "open").mkdir(parents=True)
     declare(["sweep", "byol_r50_300ep", *GRID[:2], "--test", "all", "--name", "open"])
     finish(write_record, "open", {"tau_base0.9": 50.0})
     assert main(["report", "open"]) == 0
     assert table(tmp_path, "open") == [("tau_base0.9", "top1", 51.0)]
-    assert used == [tmp_path / "experiments" / "open" / "laptop"]
+    assert used == [tmp_path / "experiments" / "open"]
 
 
 def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], drawn_figures: list[Figure]) -> None:

@@ -8,7 +8,6 @@ from harness.config.experiment.definition import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_layout import table_layout_ids
-from harness.study.inputs import Importer
 from harness.study.study import Study
 from harness.study.targets import read_targets
 from tests.support.messages import mentions, raises_naming
@@ -27,13 +26,13 @@ pytestmark = pytest.mark.usefixtures("outside_checkout")
     ],
 )
 def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
-    experiments, drawn, everything = read_targets(names, Importer("laptop", print))
+    experiments, drawn, everything = read_targets(names)
     assert ([one.id for one in experiments], drawn, everything) == (tables, figures, False)
 
 
 @pytest.mark.parametrize("names", [[], ["all"], ["5b", "all"]])
 def test_all_or_no_target_selects_everything(names: list[str]) -> None:
-    experiments, figures, everything = read_targets(names, Importer("laptop", print))
+    experiments, figures, everything = read_targets(names)
     assert everything
     assert sorted(one.id for one in experiments) == sorted(table_layout_ids())
     assert figures == list(FIGURES)
@@ -43,7 +42,7 @@ def test_all_or_no_target_selects_everything(names: list[str]) -> None:
     ("names", "left_out"), [(["tables"], set()), (["tables", "no-table9"], {9}), (["no-table9"], {9})]
 )
 def test_tables_selects_only_the_numbered_tables_of_the_byol_paper(names: list[str], left_out: set[int]) -> None:
-    experiments, figures, everything = read_targets(names, Importer("laptop", print))
+    experiments, figures, everything = read_targets(names)
     assert {int(one.id.rstrip("ab")) for one in experiments} == set(range(1, 23)) - left_out
     assert {"14a", "14b"} <= {one.id for one in experiments}
     assert not figures

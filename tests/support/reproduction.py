@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from random import Random
 
 from harness.specs.kinds import get_metric
-from harness.study.targets import ResolvedStudy
+from harness.study.resolved import ResolvedStudy
 from tests.support.generated_results import GeneratedResultsWithRecords, generated_score
 from tests.support.memory_store import make_record
 

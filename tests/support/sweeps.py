@@ -21,8 +21,8 @@ from harness.tracking.records import Record
 def declare(arguments: list[str]) -> None:
     """Execute a command that saves an experiment, and end it before its first run."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("harness.study.study.check_custom_methods", lambda *_: None)
-        patch.setattr("harness.study.study.hold_packages", Mock(side_effect=InterruptedError))
+        patch.setattr("harness.study.stages.check_custom_methods", lambda *_: None)
+        patch.setattr("harness.study.stages.hold_packages", Mock(side_effect=InterruptedError))
         with pytest.raises(InterruptedError):
             main(arguments)
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.saving import save_experiment
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value
+from harness.study.names import save_study
 from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder, RunState
 from harness.tracking.run_index import add_to_index
@@ -34,15 +34,17 @@ def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seed
 
     The validation result of a finished run is 100 times its learning rate plus its seed, and its test result is 1 less.
     """
-    study = Study("byol_r50_300ep", grid={"optimizer.base_lr": list(rates)}, seeds=seeds, name="rates")
+    study = Study("byol_r50_300ep", grid={"optimizer.base_lr": list(rates)}, seeds=seeds, name="rates", replace=True)
     (table_spec,) = study.resolved.table_specs
-    save_experiment(table_spec.experiment, table_spec)
-    add_to_index(study.site.home, table_spec)
+    save_study(study.resolved, print)
+    add_to_index(study.resolved.site.home, table_spec)
     trained = table_spec.with_cells([cell_seed.cell for cell_seed in table_spec.cell_seeds if cell_seed.pretraining])
     if not finished:
         return trained
     for cell_seed in trained.cell_seeds:
         score = 100 * cell_seed.settings["optimizer.base_lr"] + cell_seed.seed
-        write_run(study.site.runs, cell_seed.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False})
-        write_run(study.site.runs, cell_seed.evaluation, results={VALID_TOP1: score, TOP1: score - 1})
+        write_run(
+            study.resolved.site.runs, cell_seed.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False}
+        )
+        write_run(study.resolved.site.runs, cell_seed.evaluation, results={VALID_TOP1: score, TOP1: score - 1})
     return trained

@@ -29,8 +29,8 @@ shortens every run. For natural images, see the [results on CIFAR-10](../README.
 
 [PDF version](paper.pdf) · [Findings](#findings) · [Tables](#tables) · [Figures](#figures)
 
-Every recorded seed is shown: three for Table 5b and for the runs behind the findings, and one for most other runs.
-Where rows differ, the table's legend lists the results with three seeds. The digits have 500 test images, so a
+The tables have one seed, and the findings three. The [quickstart](../../quickstart.md#run-the-whole-table) has Table 5b
+with three seeds. The digits have 500 test images, so a
 difference of a point or two may be noise, and top-5 accuracy means little with ten classes. Most synthetic datasets
 have 50 test images, so one image is worth two points.
 

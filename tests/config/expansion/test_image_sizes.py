@@ -56,7 +56,7 @@ def check_printed_notes(expected: list[tuple[object, ...]], capsys: pytest.Captu
     assert main(["plan", "mine"]) == 0
     planned = capsys.readouterr().out
     assert main(["report", "mine"]) == 0
-    reported = (saved_file("mine").parent / "laptop" / "supporting" / "mine.notes.md").read_text()
+    reported = (saved_file("mine").parent / "supporting" / "mine.notes.md").read_text()
     assert [(planned.count(note), reported.count(note)) for note in notes] == [(1, 1)] * len(notes)
 
 

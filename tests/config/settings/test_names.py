@@ -12,7 +12,7 @@ import torch
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.commands.grammar import make_study
+from harness.commands.grammar import resolve_arguments
 from harness.config.find_methods import list_methods
 from harness.config.saving import save_experiment
 from harness.config.settings.names import list_pretraining_names
@@ -20,6 +20,7 @@ from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
+from harness.study.resolved import ResolvedStudy
 from harness.study.study import Study
 from tests.support.messages import mentions, raises_naming
 
@@ -32,13 +33,13 @@ def in_own_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(own_checkout)
 
 
-def select(command: str) -> Study:
+def select(command: str) -> ResolvedStudy:
     arguments = vars(parse_arguments(["plan", *shlex.split(command)]))
-    return make_study({name: value for name, value in arguments.items() if name not in PLAN_OPTIONS})
+    return resolve_arguments({name: value for name, value in arguments.items() if name not in PLAN_OPTIONS})
 
 
-def list_keys(study: Study) -> set[str]:
-    (table,) = study.resolved.table_specs
+def list_keys(study: Study | ResolvedStudy) -> set[str]:
+    (table,) = (study.resolved if isinstance(study, Study) else study).table_specs
     return set(table.runs())
 
 
@@ -127,7 +128,7 @@ def test_a_recipe_can_name_the_method_that_it_changes(key: str) -> None:
 def test_a_short_name_means_a_file_of_the_right_kind_also_after_saving(content: str, command: str, full: str) -> None:
     Path("mine.yaml").write_text(content)
     study = select(f"{command} --name saved")
-    save_experiment(study.experiments[0], study.resolved.table_specs[0])
+    save_experiment(study.experiments["saved"], study.table_specs[0])
     assert list_keys(study) == list_keys(select("saved")) == list_keys(select(full))
 
 

@@ -23,8 +23,8 @@ from harness.reporting.figures.papers import FIGURES, PARAMETERS, TOP1
 from harness.reporting.figures.plotter import Plotter
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.report import build_tables
+from harness.study.resolved import ResolvedStudy
 from harness.study.study import Study
-from harness.study.targets import ResolvedStudy
 from tests.support.generated_results import (
     POINTS_PER_CURVE,
     GeneratedResultsWithRecords,

@@ -109,7 +109,7 @@ def test_a_baseline_has_a_band_and_each_swept_value_a_colour_on_the_page(
     (band,) = draw(drawn_figures).axes[0].patches
     assert (band.get_y(), band.get_height()) == (65, 1)
     assert to_hex(band.get_facecolor()) == choose_colour("SimCLR")
-    page = Path("experiments/mine/laptop/index.html").read_text()
+    page = Path("experiments/mine/index.html").read_text()
     simclr, *swept = re.findall(r'"colour":"(#\w+)"', page)
     assert simclr == choose_colour("SimCLR")
     assert len({simclr, *swept}) == 3

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.saving import is_superseded
+from harness.config.saving import takes_name
 from harness.core.errors import ConfigError
 from harness.reporting.formats.notes import list_warnings
 from harness.reporting.formats.text_table import find_best_numbers, legend_lines
@@ -48,7 +48,7 @@ def test_finished_runs_show_a_logged_metric_or_that_they_lack_it(
         runs.metric_log(older.encoder_key).append(10 * step, {STEPS: 20.0 * step})
 
     study = Study(write_experiment(SWEEP, NORM, STEPS))
-    assert not is_superseded(study.resolved.table_specs[0].experiment)
+    assert not takes_name(study.resolved.table_specs[0].experiment)
     (table,) = study.report().tables.values()
     assert table.numbers[newer.cell, NORM].ours == (3 + 4 + 5 + 6 + 7) / 5
     assert table.numbers[newer.cell, STEPS].ours == 70

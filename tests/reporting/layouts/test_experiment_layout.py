@@ -21,6 +21,7 @@ from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
 from harness.study.report import build_tables
+from harness.study.stages import summarize_study
 from harness.study.study import Study
 from harness.tracking.records import Record
 from harness.tracking.results import Results
@@ -48,7 +49,7 @@ def build_only_table(study: Study) -> Table:
 def report_rows() -> tuple[str, list[list[str]]]:
     """Write the report of the sweep `mine`, and return the caption and the rows of its Markdown table."""
     Study("mine").report()
-    caption, *lines = Path("experiments/mine/laptop/mine.md").read_text().splitlines()
+    caption, *lines = Path("experiments/mine/mine.md").read_text().splitlines()
     rows = []
     for line in lines:
         if line.startswith("| "):
@@ -79,7 +80,7 @@ def test_methods_are_shown_beside_their_baselines(
 @pytest.mark.parametrize("test", soak_except(["chosen", "all"], "chosen"))
 def test_the_best_row_has_macros_once_it_is_decided(write_record: Callable[..., Record], test: str) -> None:
     declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
-    macros = Path("experiments/mine/laptop/supporting/mine.numbers.tex")
+    macros = Path("experiments/mine/supporting/mine.numbers.tex")
     finish(write_record, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
     report_rows()
     assert "{mine}{best}" not in macros.read_text()
@@ -113,8 +114,8 @@ def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write_reco
     (rows, first, second), *numbers = report_rows()[1]
     assert (rows, "0.3" in first, "0.1" in second) == ("β", True, True)
     assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], [UNTRAINED_TITLE, "10.0", "10.0"]]
-    assert "**71.0**" in Path("experiments/mine/laptop/mine.md").read_text()
-    frame = pd.read_csv("experiments/mine/laptop/mine.csv").set_index("β")
+    assert "**71.0**" in Path("experiments/mine/mine.md").read_text()
+    frame = pd.read_csv("experiments/mine/mine.csv").set_index("β")
     assert frame.loc[1, [first, second]].tolist() == [61, 51]
 
 
@@ -210,7 +211,7 @@ def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
     declare(["sweep", "mine", *TAU])
     caption, rows = report_rows()
     assert caption.endswith("** Slow targets help.")
-    assert mentions(Path("experiments/mine/laptop/supporting/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
+    assert mentions(Path("experiments/mine/supporting/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
     assert rows[0][1:] == ["Decay", VALIDATION_TITLE, "Test"]
     assert [row[0] for row in rows[1:]] == ["BYOL", "Ours = slow", "Random"]
     declare(["sweep", "mine", "--label", "tau_base0.99="])
@@ -268,8 +269,8 @@ def test_a_label_without_latex_is_plain_text_in_every_file(
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={label}", f"--label=untrained=_{label}", f"--caption={label}"])
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
     assert [len(row) for row in report_rows()[1]] == [3] * 4
-    assert "<b>[/x]" not in Path("experiments/mine/laptop/index.html").read_text()
-    latex = "".join(path.read_text() for path in Path("experiments/mine/laptop").rglob("*.tex"))
+    assert "<b>[/x]" not in Path("experiments/mine/index.html").read_text()
+    latex = "".join(path.read_text() for path in Path("experiments/mine").rglob("*.tex"))
     assert r"5\% \& a" in latex
     capsys.readouterr()
     assert main(["plan", "mine", "--seeds", "2", "--runs"]) == 0
@@ -289,7 +290,7 @@ def test_raw_latex_reaches_the_table_the_figure_and_the_macros_as_it_is(write_re
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={FORMULA}", f"--caption={CITING}"])
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     Study("mine").report()
-    latex = read_latex("experiments/mine/laptop")
+    latex = read_latex("experiments/mine")
     assert f"\\caption{{{CITING}}}" in latex["tex"]
     assert f"\\caption{{{CITING}}}" in latex["figure.tex"]
     assert f"{FORMULA} &" in latex["tex"]
@@ -305,8 +306,8 @@ def test_a_subscript_is_typeset_in_every_output(
     declare([*SWEEP, *TAU, "--method", "simclr", *labels])
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     study = Study("mine")
-    printed = "\n".join([*study.summarize(study.plan()), *study.report().lines])
-    folder = Path("experiments/mine/laptop")
+    printed = "\n".join([*summarize_study(study.resolved, study.plan()), *study.report().lines])
+    folder = Path("experiments/mine")
     markdown = "".join(path.read_text() for path in folder.rglob("*.md"))
     page = (folder / "index.html").read_text().partition("<body>")[2].partition("<script")[0]
     assert "| τ_base " in printed
@@ -338,7 +339,7 @@ def test_untrusted_latex_stays_escaped(write_record: Callable[..., Record], orig
 def test_a_table_takes_one_column_unless_it_is_said_to_be_wide(options: list[str], environment: str) -> None:
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={'long' * 20}", *options])
     report_rows()
-    assert f"\\begin{{{environment}}}" in read_latex("experiments/mine/laptop")["tex"]
+    assert f"\\begin{{{environment}}}" in read_latex("experiments/mine")["tex"]
 
 
 def test_a_wrong_label_is_refused_and_leaves_the_sweep_as_it_was(capsys: pytest.CaptureFixture[str]) -> None:

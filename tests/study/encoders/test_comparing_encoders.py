@@ -14,7 +14,7 @@ import pytest
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.config.experiment.definition import Experiment
-from harness.config.experiment.naming import sign_command
+from harness.config.experiment.naming import choose_default_name
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.planning.site import read_site
@@ -84,7 +84,7 @@ def test_released_encoders_are_shown_with_their_published_results(
     caption = table.caption
     with patch.object(Table, "is_toy", new=False):
         assert caption != replace(table).caption, "the caption must warn that the digits are not the paper's data"
-    details = saved_file("released").parent / "laptop" / "supporting" / "released.details.csv"
+    details = saved_file("released").parent / "supporting" / "released.details.csv"
     rows = pd.read_csv(details).set_index(["metric", "cell"])
     tested = rows.loc["linear.top1"]
     assert cell_seed.cell == "pretrain_res50x1"
@@ -127,7 +127,8 @@ def test_a_missing_file_is_reported_before_any_download(
 def test_names_and_lists_of_files_stay_short() -> None:
     """Check that three encoders do not all get into the name, and that a name with a dot is printed only once."""
     names = ["resnet50.tv_in1k", "resnet18.a1_in1k", "dinov2-small"]
-    three, name = (sign_command(Experiment(), {"encoders": some}).origin.default_name for some in (names, names[:2]))
+    experiments = [Experiment(encoders=tuple(some)).with_origin(digest="3f2a") for some in (names, names[:2])]
+    three, name = map(choose_default_name, experiments)
     assert without_hashes(three) == "evaluate-3-encoders"
     assert without_hashes(name) == "evaluate-resnet18.a1_in1k-resnet50.tv_in1k"
     files = [*(Path("out", f"{name}.{ending}") for ending in ("numbers.tex", "csv")), Path("out/index.html")]

@@ -7,24 +7,36 @@ commands in a new results directory, with the present files.
 from __future__ import annotations
 
 import re
-import zlib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
+import yaml
+
+from harness.config.experiment.display import DISPLAY_OPTIONS
 from harness.study.report import Report
 from tests.support.stress.cheap_runs import CheapRuns
 from tests.support.stress.stated_facts import check_stated_facts
 from tests.support.stress.workspace import EDITABLE, Answer, Place, Shown, Workspace, write_version
-from tests.support.stress.written_files import OTHER_PROFILE, Files, Target, find_owner, list_changed, read_files
+from tests.support.stress.written_files import (
+    OTHER_PROFILE,
+    TABLE,
+    Files,
+    Target,
+    find_owner,
+    list_changed,
+    read_files,
+    read_saved_files,
+)
 
-TABLE = "table5b"
 SNAPSHOT_EVERY = "20"
 MOST_SEEDS = 3
 REFUSED = 2
 INTERRUPTED = 130
+REPLACE = "--replace"
 # like imagenet-node, this profile limits the images that share batch norm statistics
 _OTHER_PROFILE_FILE = f"""\
 profile: {OTHER_PROFILE}
@@ -36,6 +48,8 @@ pretrain:
   schedule.epochs: {{table: {{300: 30, 1000: 60}}}}
   schedule.bn_batch_size: {{table: {{4096: 32}}}}
 """
+
+_CAPTION = r"Caption \d+\."
 
 Words = tuple[str, ...]
 Truth = dict[Place, float] | None  # None if the commands are refused in a new results directory
@@ -63,9 +77,10 @@ class Definition:
         """Return whether the words always mean the same settings, since they name no file and no other experiment."""
         return not (self.source or any(file in word for file in EDITABLE for word in self.words))
 
-    def write_caption(self, profile: str) -> str:
-        """Return a caption from which one can tell the settings and the profile that it was written for."""
-        return f"Caption {zlib.crc32(repr((self.words, profile)).encode())}."
+
+def read_name(answer: Answer) -> str:
+    (line,) = (line for line in answer.output.splitlines() if line.startswith("experiment: "))
+    return line.split()[1].rstrip(",")
 
 
 def count_seeds(words: Words) -> int | None:
@@ -91,10 +106,10 @@ class CommandModel:
     """A results directory, and what the commands so far should have left in it.
 
     Attributes:
-        definitions: the experiments that have run with their present definition.
-        started: these experiments, and those whose name has since been redefined at another profile.
-        most_seeds: the most seeds that a command has asked of each experiment.
+        definitions: the experiments that have run, and have not been replaced or removed.
         saved: the most recent definition of each name.
+        captions: for each caption, the saved file that first had it, without its display options.
+        replacements: how often a command has replaced or removed a saved file.
         shown: the results of each experiment after the last step.
         versions: the version of each editable file.
 
@@ -104,8 +119,8 @@ class CommandModel:
         self.bench = bench
         self.workspace = bench.make_workspace("checkout")
         self.definitions: dict[Target, Definition] = {}
-        self.started: set[Target] = set()
-        self.most_seeds: dict[Target, int] = {}
+        self.captions: dict[str, object] = {}
+        self.replacements = 0
         self.saved: dict[str, Definition] = {}
         self.shown: dict[Target, Shown] = {}
         self.versions = dict.fromkeys(EDITABLE, 0)
@@ -114,10 +129,32 @@ class CommandModel:
 
     def command(self, *words: str) -> Answer:
         print("$ harness", *words)
+        before = read_saved_files(self.workspace)
         answer = self.workspace.run(*words)
         print(f"{answer.warnings}exit code {answer.code}")
         assert answer.code in (0, REFUSED, INTERRUPTED), "a run has failed"
+        self._check_saved_files(before, words)
         return answer
+
+    def _check_saved_files(self, before: dict[str, str], words: Words) -> None:
+        """Check that a saved file changes only by --replace, which keeps its runs, and that captions stay with them."""
+        after = read_saved_files(self.workspace)
+        runs = {name: _without_display(text) for name, text in after.items()}
+        for name, text in before.items() - after.items():
+            self.replacements += 1
+            if words[:2] != ("clean", name):
+                assert REPLACE in words, f"the file of {name} has changed without {REPLACE}"
+                assert _without_display(text) in runs.values(), f"the former {name} is gone"
+        for name, text in after.items():
+            for caption in re.findall(_CAPTION, text):
+                assert self.captions.setdefault(caption, runs[name]) == runs[name], (
+                    f"{name} has a caption of other runs"
+                )
+
+    def show(self, target: Target, **options: Any) -> Shown:
+        """Return the results of an experiment; of a table of the papers, those of all seeds that may have been run."""
+        seeds = MOST_SEEDS if target.name == TABLE else None
+        return self.workspace.show(target.name, profile=target.profile, seeds=seeds, **options)
 
     @contextmanager
     def check_step(self, named: Collection[Target] = (), may_lose: Collection[Target] = ()) -> Iterator[None]:
@@ -126,7 +163,7 @@ class CommandModel:
         shown = self.shown
         yield
         self._check_files(files, named)
-        self.shown = {one: self.workspace.show(one.name, profile=one.profile) for one in self.definitions}
+        self.shown = {one: self.show(one) for one in self.definitions}
         for target, now in self.shown.items():
             if target in shown and target not in may_lose:
                 assert not shown[target].numbers.items() - now.numbers.items(), f"{target} has lost results"
@@ -141,12 +178,12 @@ class CommandModel:
                 self._check_table(self.workspace.root / file, owner)
 
     def _check_table(self, file: Path, owner: Target) -> None:
-        definition = self.definitions[owner]
-        for caption in re.findall(r"Caption \d+\.", file.read_text()):
-            assert caption == definition.write_caption(owner.profile), f"{owner} has the caption of other runs"
+        saved = read_saved_files(self.workspace).get(owner.name, "")
+        for caption in re.findall(_CAPTION, file.read_text()):
+            assert caption in saved, f"{file} does not belong to the file of {owner}"
         is_table = file.parent.name != "supporting" and file.with_suffix(".md").exists()  # rather than a figure
         if is_table:
-            trains = definition.words[0] != "evaluate"
+            trains = self.definitions[owner].words[0] != "evaluate"
             check_stated_facts(file.parent, file.stem, self.workspace.home / "runs", trains=trains)
 
     def _check_numbers(self, target: Target, shown: Shown) -> None:
@@ -169,42 +206,25 @@ class CommandModel:
         if not lineage:
             return None
         new = self.bench.make_workspace("new")
-        with mock.patch("harness.study.study.Study.report", return_value=Report({})):  # it takes most of the time
+        with mock.patch("harness.study.stages.report_study", return_value=Report({})):  # it takes most of the time
             for words in lineage:
                 seeds = [] if words[0] == "evaluate" else ["--seeds", str(MOST_SEEDS)]
                 snapshots = ["--snapshot-every", SNAPSHOT_EVERY] if "--name" in words and words[0] == "run" else []
-                if new.run(*words, *seeds, *snapshots, "--profile", target.profile).code:
+                answer = new.run(*words, *seeds, *snapshots, "--profile", target.profile)
+                if answer.code:
                     return None
-        most_seeds = MOST_SEEDS if target.name.startswith("table") else None
-        return new.show(target.name, profile=target.profile, test="all", seeds=most_seeds).numbers
-
-    def list_replaced(self, target: Target, definition: Definition) -> list[Target]:
-        """Return the other profiles at which this definition may replace a different definition of the same name."""
-        replaced = []
-        for other in self.started - {target}:
-            earlier = self.definitions.get(other)
-            is_same = earlier and (earlier.words, earlier.snapshots) == (definition.words, definition.snapshots)
-            if other.name == target.name and not (is_same and definition.is_self_contained):
-                replaced.append(other)
-        return replaced
+        most_seeds = MOST_SEEDS if target.name == TABLE else None
+        return new.show(read_name(answer), profile=target.profile, test="all", seeds=most_seeds).numbers
 
     def define(self, target: Target, definition: Definition) -> None:
-        for other in self.list_replaced(target, definition):
-            self.definitions.pop(other, None)
+        if target.name != TABLE:
+            self.definitions = {one: other for one, other in self.definitions.items() if one.name != target.name}
         self.definitions[target] = definition
-        self.started.add(target)
         self.saved[target.name] = definition
-
-    def ask_for_seeds(self, target: Target, words: Words) -> None:
-        default = MOST_SEEDS if self.saved[target.name].words[0] in ("search", "evaluate") else 1
-        self.most_seeds[target] = max(self.most_seeds.get(target, 1), count_seeds(words) or default)
 
     def forget(self, target: Target) -> None:
         del self.definitions[target]
-        self.started.remove(target)
-        del self.most_seeds[target]
-        if all(other.name != target.name for other in self.started):
-            del self.saved[target.name]
+        del self.saved[target.name]
 
     def list_lineage(self, target: Target) -> list[Target]:
         """Return an experiment after its sources; empty if a source has been removed."""
@@ -226,3 +246,7 @@ class CommandModel:
     def list_warned(self) -> list[Target]:
         """Return the experiments that `--redo-changed` may affect, since it repeats the runs that they share."""
         return [target for target, shown in self.shown.items() if shown.warnings]
+
+
+def _without_display(saved: str) -> object:
+    return {key: value for key, value in yaml.safe_load(saved).items() if key not in (*DISPLAY_OPTIONS, "best")}

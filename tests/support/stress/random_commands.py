@@ -6,8 +6,11 @@ command_model.py has the rules that hold after every step. The rules here concer
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from itertools import count
+from pathlib import Path
 from random import Random
 
 import pandas as pd
@@ -17,17 +20,27 @@ from tests.support.stress.cheap_runs import DIVERGING_LR, SHARED_CODE
 from tests.support.stress.command_model import (
     MOST_SEEDS,
     REFUSED,
+    REPLACE,
     SNAPSHOT_EVERY,
-    TABLE,
     Bench,
     CommandModel,
     Definition,
     Words,
     count_seeds,
+    read_name,
 )
 from tests.support.stress.stated_facts import LR_LABEL, UNTRAINED_LABEL, locate_details
 from tests.support.stress.workspace import CODE_FILES, EDITABLE, IMAGES, METHOD, TRANSFORM, Answer, write_version
-from tests.support.stress.written_files import DEFAULT_PROFILE, PROFILES, Target, list_changed, read_tables
+from tests.support.stress.written_files import (
+    DEFAULT_PROFILE,
+    PROFILES,
+    TABLE,
+    Files,
+    Target,
+    list_changed,
+    read_files,
+    read_tables,
+)
 
 # An experiment refers only to earlier names, so that there is no cycle. A search `one` must not touch `one-best`.
 NAMES = ("one", "two", "one-best", "four")
@@ -84,8 +97,10 @@ class RandomCommands:
         self.bench = bench
         self.random = Random(seed)
         self.model = CommandModel(bench)
-        self.retired: list[Target] = []  # experiments or run keys
-        self.default_names: dict[str, str] = {}  # by command
+        self.retired: list[tuple[Target, str]] = []  # an experiment, and the key of one of its runs
+        self.default_names: dict[object, str] = {}  # by command, profile, seeds and version of the method's file
+        self.finished: list[tuple[object, Target, Words, Files]] = []  # `_describe_inputs`, a command and its table
+        self.captions = (f"Caption {number}." for number in count())
 
     def begin(self) -> None:
         """Start with experiments that depend on each other."""
@@ -97,7 +112,7 @@ class RandomCommands:
     def take_step(self) -> None:
         steps = [self.define, self.define, self.run_without_name, self.edit]
         if self.model.definitions:
-            steps += [self.repeat, self.repeat, self.remove, self.look, self.look]
+            steps += [self.repeat, self.repeat, self.repeat_earlier, self.remove, self.look, self.look]
         self.random.choice(steps)()
 
     def define(self) -> None:
@@ -106,15 +121,19 @@ class RandomCommands:
         self.random.choice([*actions, self.train_table, self.train_table])(target)
 
     def run_without_name(self) -> None:
-        """Check that a default name depends on the command alone, and that no other command gets it."""
-        command = self.random.choice(UNNAMED)
-        definition = Definition(tuple(command.split()), self._choose_seeds())
-        if command not in self.default_names:
+        definition = Definition(tuple(self.random.choice(UNNAMED).split()), self._choose_seeds())
+        self._define(Target("", self.random.choice(PROFILES)), definition)
+
+    def _name_by_default(self, definition: Definition, profile: str) -> str:
+        """Check that a default name depends on nothing that was run before, and that no other experiment gets it."""
+        version = self.model.versions[METHOD] if METHOD in definition.words else 0
+        key = definition.words, profile, count_seeds(definition.seeds) or 1, version
+        if key not in self.default_names:
             empty = self.bench.make_workspace("new")
-            name = _read_name(empty.run(*definition.words, "--dry-run"))
-            assert name not in self.default_names.values(), f"`{command}` has the name of another command, {name}"
-            self.default_names[command] = name
-        self._define(Target(self.default_names[command], self.random.choice(PROFILES)), definition)
+            name = read_name(empty.run(*definition.words, *definition.seeds, "--profile", profile, "--dry-run"))
+            assert name not in self.default_names.values(), f"{key} has the name of another experiment, {name}"
+            self.default_names[key] = name
+        return self.default_names[key]
 
     def edit(self) -> None:
         """Edit a file or undo its edit, and sometimes follow the advice to repeat runs."""
@@ -133,12 +152,22 @@ class RandomCommands:
         redoing = [self.redo, self.repeat_command, self.redo_together, self.bring_up_to_date, self.accept_code]
         self._choose(*redoing, self.change_seeds, self.change_seeds, self.try_other_profile, self.try_other_profile)
 
+    def repeat_earlier(self) -> None:
+        """Check that an earlier command gives its table again, if its inputs are unchanged and no name was replaced."""
+        earlier = [one for one in self.finished if one[0] == self._describe_inputs()]
+        if not earlier:
+            return
+        _, target, words, table = self.random.choice(earlier)
+        with self.model.check_step([target]):
+            assert self.model.command(*words).code == 0
+        assert self._read_main_table(target) == table, f"`{' '.join(words)}` gives another table than before"
+
     def remove(self) -> None:
-        actions = [self.clean, self.clean, self.clean_files, self.retire, self.remove_pretraining]
+        actions = [self.clean, self.clean, self.clean_files, self.remove_pretraining, self.remove_pretraining]
         self._choose(*actions, *(self.restore for _ in self.retired))
 
     def look(self) -> None:
-        self._choose(self.report, self.report, self.report_one_seed, self.share)
+        self._choose(self.report, self.report, self.report_best, self.share)
 
     def _choose(self, *actions: Callable[[Target], object]) -> None:
         self.random.choice(actions)(self.random.choice(list(self.model.definitions)))
@@ -185,34 +214,21 @@ class RandomCommands:
 
     def change_seeds(self, target: Target) -> None:
         """Run more or fewer seeds, by the experiment's name or by its full command."""
-        definition = replace(self.model.definitions[target], seeds=self._choose_seeds())
-        before = self.model.shown[target].frame
-        if self.random.random() < 0.5:
-            self._define(target, definition)
-        else:
-            with self.model.check_step([target], may_lose=[target]):
-                self._run(target, (*self._run_by_name(target), *definition.seeds))
-        if definition.is_self_contained and set(before["state"]) == {"done"}:
-            assert set(self.model.shown[target].frame["seed"]) >= set(before["seed"]), f"{target} has dropped seeds"
+        definition = replace(self.model.definitions[target], seeds=("--seeds", str(self.random.randint(1, MOST_SEEDS))))
+        by_name = definition.is_self_contained and self.random.random() < 0.5
+        self._define(target, definition, (*self._run_by_name(target), *definition.seeds) if by_name else ())
 
     def try_other_profile(self, target: Target) -> None:
-        """Check that running an experiment at another profile changes nothing about its first table."""
         definition = self.model.definitions[target]
-        if not definition.is_self_contained or self.repeat_command(target, interrupts=False).code:
-            return
-        with self.model.check_step([target]):
-            self.model.command("report", *self._address(target))
-        (profile,) = set(PROFILES) - {target.profile}
-        other = replace(definition, seeds=self._choose_seeds())
-        self._define(Target(target.name, profile), other, displays=False)
-        with self.model.check_step([target]):
-            self._check_nothing_changes(target, ("report", *self._address(target)))
-            if target.name != TABLE:
-                assert self.model.command("report", target.name).code == REFUSED, "the profile is ambiguous"
+        if definition.is_self_contained:
+            (profile,) = set(PROFILES) - {target.profile}
+            self._define(Target(target.name, profile), definition)
 
     def redo(self, target: Target) -> None:
         with self.model.check_step([target], may_lose=[target, *self.model.list_warned()]):
-            self._run(target, (*self._run_by_name(target), *REDO))
+            words = (*self._run_by_name(target), *REDO)
+            if self._start(*words).code == 0:
+                self._check_finished(target, words)
 
     def redo_together(self, target: Target) -> None:
         targets = [Target(name, target.profile) for name in reversed(NAMES)]
@@ -226,8 +242,15 @@ class RandomCommands:
         lineage = self.model.list_lineage(target)
         is_defined = lineage and all(one in self.model.definitions for one in lineage)
         if is_defined and all(self.repeat_command(one, interrupts=False).code == 0 for one in lineage):
-            assert self.model.shown[target].numbers
-            assert not self.model.shown[target].warnings, "a warning stays after everything has been repeated"
+            shown = self.model.shown[self._rename(target, self.model.definitions[target])]
+            assert shown.numbers
+            assert not shown.warnings, "a warning stays after everything has been repeated"
+
+    def _rename(self, target: Target, definition: Definition) -> Target:
+        """Return the experiment that the command of a definition means now."""
+        if target.name == TABLE or "--name" in definition.words:
+            return target
+        return Target(self._name_by_default(definition, target.profile), target.profile)
 
     def _define(
         self,
@@ -236,34 +259,50 @@ class RandomCommands:
         command: Words = (),
         *,
         interrupts: bool = True,
-        displays: bool = True,
         redo: bool = False,
     ) -> Answer:
-        """Give the full command of a definition, or another `command` that means the same."""
+        """Give the full command of a definition, or a `command` that means the same. Replace what has its name."""
         model = self.model
+        target = self._rename(target, definition)
         if definition.source in model.definitions:
             definition = replace(definition, source_keys=model.list_keys(definition.source))
         profile = () if target.profile == DEFAULT_PROFILE else ("--profile", target.profile)
         words = command or (*definition.words, *profile, *definition.seeds, *definition.snapshots)
-        display = self._choose_display(target, definition) if displays else ()
-        named = [target, *model.list_replaced(target, definition)]
-        with model.check_step(named, may_lose=[*named, *model.list_warned()] if redo else named):
-            answer = self._start(*words, *display, *(REDO if redo else ()), interrupts=interrupts)
+        words = (*words, *REDO) if redo else words
+        display = self._choose_display(target, definition)
+        named = [target]
+        may_lose = [target, *model.list_warned()] if redo else [target]
+        with model.check_step(named, may_lose):
+            files = read_files(model.workspace)
+            answer = self._start(*words, *display, interrupts=interrupts)
+            if answer.code == REFUSED and REPLACE in answer.warnings:
+                assert read_files(model.workspace) == files, "a refused command has changed files"
+                answer = self._start(*words, *display, REPLACE, interrupts=interrupts)
+                named += self._check_former(target.name, answer, redo)
             if answer.code != REFUSED:
-                assert _read_name(answer) == target.name, f"{target.name} has changed its name"
+                assert read_name(answer) == target.name, f"{target.name} has changed its name"
                 model.define(target, definition)
-                model.ask_for_seeds(target, words)
             if answer.code == 0:
-                self._check_display(target, display)
-                self._check_finished(target, (*words, *(REDO if redo else ())))
-        if answer.code == 0 and not (command or definition.source):
+                self._check_display(target, display, answer)
+                self._check_finished(target, words)
+        if answer.code == 0 and not definition.source:
             self._check_seeds(target, definition)
+        if answer.code == 0 and not (command or redo or definition.source or "--cell" in words):
+            self.finished.append((self._describe_inputs(), target, words, self._read_main_table(target)))
         return answer
 
-    def _run(self, target: Target, words: Words) -> None:
-        self.model.ask_for_seeds(target, words)
-        if self._start(*words).code == 0:
-            self._check_finished(target, words)
+    def _check_former(self, name: str, answer: Answer, redo: bool) -> list[Target]:
+        """Return the experiment that has lost a name, after checking that it has kept its results."""
+        if answer.code == REFUSED:
+            return []
+        ((earlier, shown),) = ((one, shown) for one, shown in self.model.shown.items() if one.name == name)
+        (new_name,) = re.findall(rf"the former {name} is now (\S+)", answer.output)
+        former = Target(new_name, earlier.profile)
+        assert redo or not shown.numbers.items() - self.model.show(former).numbers.items(), f"{former} has lost results"
+        return [former]
+
+    def _describe_inputs(self) -> object:
+        return tuple(self.model.versions.items()), self.model.replacements
 
     def _start(self, *words: str, interrupts: bool = True) -> Answer:
         """Give a command that starts runs, and interrupt it now and then."""
@@ -279,27 +318,16 @@ class RandomCommands:
     def _check_finished(self, target: Target, words: Words) -> None:
         """Check one of the commands that must now find the experiment finished. `words` have no display options."""
         address = self._address(target)
-        commands = [("report", *address), ("report", *address), self._run_by_name(target), words]
-        if self._omits_seeds(target, words):
-            commands = [words]  # the others would show the seeds of earlier commands again
-        elif target.name in TABLES and (count_seeds(words) or 1) > 1:
-            commands = [words]  # the others would list only the usual seeds for the cells that were left out
-        elif self.random.random() < 0.15 and target.name not in TABLES:  # only some cells of these tables are run
-            runs = json.loads(self.model.command("status", *address, "--json").output)
-            assert {run["state"] for run in runs} <= {"done", "diverged", "skipped"}, f"{target} seems unfinished"
+        commands = [words] if target.name == TABLE else [("report", *address), self._run_by_name(target), words]
+        if "--cell" not in words:
+            states = set(self.model.show(target).frame["state"])
+            assert states <= {"done", "diverged"}, f"{target} has finished, but its table is incomplete"
+            assert not {"partial", "pending"} & set(self._read_details(target)["status"])
+            if self.random.random() < 0.15:
+                runs = json.loads(self.model.command("status", *address, "--json").output)
+                assert {run["state"] for run in runs} <= {"done", "diverged", "skipped"}, f"{target} seems unfinished"
         if self.random.random() < 0.6:
             self._check_nothing_changes(target, self.random.choice(commands))
-
-    def _omits_seeds(self, target: Target, words: Words) -> bool:
-        """Return whether a command has left out seeds that an earlier command has asked for."""
-        most = self.model.most_seeds[target]
-        if count := count_seeds(words):
-            return count < most
-        if most == 1 or words[1] == target.name:
-            return False
-        # a full command shows the further seeds only if they have finished
-        frame = self.model.workspace.show(target.name, profile=target.profile).frame
-        return not set(frame["state"]) <= {"done", "diverged"}
 
     def _check_nothing_changes(self, target: Target, words: Words) -> None:
         work = self.bench.runs.work
@@ -312,14 +340,17 @@ class RandomCommands:
         assert not changed, f"`{' '.join(words)}` has changed the finished table of {target}"
 
     def _check_seeds(self, target: Target, definition: Definition) -> None:
-        """Check that an experiment has the seeds of its command, and none that it was never asked for."""
-        seeds = self.model.shown[target].frame["seed"].nunique()
-        assert seeds >= (count_seeds(definition.seeds) or 1), f"{target} has forgotten seeds"
-        # a search adds a seed for its trials, and a paper's table also shows seeds that other experiments have run
-        if definition.words[0] != "search" and not target.name.startswith("table"):
-            assert seeds <= self.model.most_seeds[target], f"{target} has the seeds of another command"
+        """Check that an experiment has exactly the seeds of its command."""
+        if target.name == TABLE:
+            return
+        is_search = definition.words[0] == "search"
+        seeds = count_seeds(definition.seeds) or (MOST_SEEDS if is_search else 1)
+        assert self.model.shown[target].frame["seed"].nunique() == seeds + is_search, "trials have one more seed"
 
-    def _check_display(self, target: Target, display: Words) -> None:
+    def _check_display(self, target: Target, display: Words, answer: Answer) -> None:
+        """Check that the display options are in the files, unless the command says that they are not saved."""
+        if not display or REPLACE in answer.output.splitlines()[-1]:
+            return
         latex = (self.model.workspace.root / target.folder / f"{target.name}.tex").read_text()
         if "--caption" in display:
             assert display[display.index("--caption") + 1] in latex, f"{target} lacks its caption"
@@ -332,33 +363,42 @@ class RandomCommands:
         """Check the written table, which is built from MLflow's copies of the records."""
         model = self.model
         display = self._choose_display(target, model.definitions[target])
-        with model.check_step([target]):
-            answer = model.command("report", *self._address(target), *display)
-            assert answer.code == 0
-            if not model.shown[target].numbers:  # the files may be kept from other settings
-                return
-            self._check_display(target, display)
-            if display:
-                self._check_nothing_changes(target, ("report", *self._address(target)))
-        assert answer.warnings or not model.shown[target].warnings
+        saves = (REPLACE,) if self.random.random() < 0.5 else ()
         frame = model.shown[target].frame.dropna(subset="value")
-        for row in self._read_details(target).itertuples():
-            seeds = frame[frame["experiment"] == target.name].query("cell == @row.cell and metric == @row.metric")
+        frame = (
+            frame[frame["seed"] == 0] if target.name == TABLE else frame[frame["experiment"].isin(_list_ids(target))]
+        )
+        with model.check_step([target]):
+            answer = model.command("report", *self._address(target), *display, *saves)
+            assert answer.code == 0
+            if all(cell.startswith("untrained") for cell in frame["cell"]):  # no file is written
+                return
+            self._check_display(target, display, answer)
+            if saves or not display:
+                self._check_nothing_changes(target, ("report", *self._address(target)))
+            else:
+                model.command("report", *self._address(target))
+        assert answer.warnings or not model.shown[target].warnings or target.name == TABLE
+        for row in self._read_details(target).dropna(subset="ours").itertuples():
+            seeds = frame.query("cell == @row.cell and metric == @row.metric")
             assert (row.seeds, row.ours) == (len(seeds), pytest.approx(seeds["value"].mean(), abs=0.01))
 
-    def report_one_seed(self, target: Target) -> None:
-        """Check that a report with fewer seeds shows them, and that the experiment still has the others."""
+    def report_best(self, target: Target) -> None:
+        """Check that the caption of a search's final table does not reach the table of its trials."""
+        final = self.model.workspace.root / target.folder / f"{target.name}.best.tex"
+        caption = next(self.captions)
         with self.model.check_step([target]):
-            answer = self.model.command("report", *self._address(target), "--seeds", "1")
-        if answer.code == 0 and any(seed == 0 for _, seed, _ in self.model.shown[target].numbers):
-            assert set(self._read_details(target)["seeds"]) == {1}
+            if self.model.command("report", f"{target.name}.best", "--caption", caption, REPLACE).code == 0:
+                assert caption in final.read_text()
+                assert caption not in final.with_name(f"{target.name}.tex").read_text()
 
     def share(self, target: Target) -> None:
         """Check that a colleague sees the same numbers in an exported file or in MLflow."""
         model = self.model
         from_mlflow = self.random.random() < 0.5
         source = f"sqlite:///{model.workspace.home}/mlflow.db" if from_mlflow else "results.json.gz"
-        export = ("mlflow", "sync") if from_mlflow else ("export", "results", "--profile", target.profile)
+        export = ("mlflow", "sync") if from_mlflow else ("export", "results")
+        Path("results.json.gz").unlink(missing_ok=True)  # it may have what `clean` has deleted since
         with model.check_step():
             if model.command(*export).code:
                 return
@@ -366,10 +406,7 @@ class RandomCommands:
             assert model.command("report", target.name, "--profile", target.profile, "--from", source).code == 0
         for one, shown in model.shown.items():
             if one.profile == target.profile:
-                theirs = model.workspace.show(one.name, profile=one.profile, source=source).numbers
-                if one.name == TABLE:  # a file shows every finished seed, also those of other experiments
-                    theirs = {place: value for place, value in theirs.items() if place in shown.numbers}
-                assert theirs == shown.numbers, f"{one} differs in {source}"
+                assert model.show(one, source=source).numbers == shown.numbers, f"{one} differs in {source}"
 
     def accept_code(self, target: Target) -> None:
         """Accept an edit and then undo it, so that the general rules show whether the acceptance hides other edits."""
@@ -377,8 +414,8 @@ class RandomCommands:
         before = model.shown[target]
         with model.check_step():
             write_version(SHARED_CODE, 2)
-            model.command("accept-code", *self._address(target), "--reason", "a test")
-            accepted = model.workspace.show(target.name, profile=target.profile)
+            model.command("accept-code", *self._address(target), "--reason", "a test", "--yes")
+            accepted = model.show(target)
             write_version(SHARED_CODE, model.versions[SHARED_CODE])
         assert accepted.numbers == before.numbers
         if not model.definitions[target].source:  # the runs of a source are accepted under its own name
@@ -388,50 +425,43 @@ class RandomCommands:
 
     def clean(self, target: Target) -> None:
         model = self.model
+        runs = set(model.workspace.home.glob("runs/*"))
         with model.check_step([target]):
-            assert model.command("clean", target.name, "--profile", target.profile, "--yes").code == 0
-            model.forget(target)
+            assert model.command("clean", target.name, "--yes").code == (REFUSED if target.name == TABLE else 0)
+            if target.name != TABLE:
+                model.forget(target)
+        assert set(model.workspace.home.glob("runs/*")) == runs, "a name has deleted a run"
         listed = {line.split()[0] for line in model.command("list", "experiments").output.splitlines()}
         assert listed >= {one.name for one in model.definitions} - {TABLE}, "another experiment is no longer listed"
-        assert target.name not in listed - {one.name for one in model.started}, f"{target.name} is still listed"
+        assert target.name not in listed, f"{target.name} is still listed"
 
-    def clean_files(self, target: Target) -> None:
-        named_snapshots = ["--snapshots", target.name, "--profile", target.profile]
+    def clean_files(self, _target: Target) -> None:
         with self.model.check_step():
-            options = self.random.choice([[], ["--snapshots"], named_snapshots, ["--states"]])
-            assert self.model.command("clean", *options, "--yes").code == 0
-
-    def retire(self, target: Target) -> None:
-        with self.model.check_step(may_lose=[target]):
-            self._retire(target)
+            assert (
+                self.model.command("clean", *self.random.choice([[], ["--snapshots"], ["--states"]]), "--yes").code == 0
+            )
 
     def remove_pretraining(self, target: Target) -> None:
         key = self.random.choice(sorted(self.model.list_keys(target)))
         with self.model.check_step(may_lose=self.model.list_users({key})):
             if self.random.random() < 0.3:
                 self.model.command("clean", key, "--yes")
-            else:
-                self._retire(Target(key, target.profile))
-
-    def _retire(self, target: Target) -> None:
-        words = ("clean", "--retire", target.name, "--profile", target.profile, "--reason", "a test")
-        if self.model.command(*words).code == 0:
-            self.retired.append(target)
+            elif self.model.command("clean", "--retire", key, "--reason", "a test").code == 0:
+                self.retired.append((target, key))
 
     def restore(self, _target: Target) -> None:
         model = self.model
-        target = self.retired.pop(self.random.randrange(len(self.retired)))
-        keys = model.list_keys(target) if target in model.definitions else {target.name}
+        target, key = self.retired.pop(self.random.randrange(len(self.retired)))
+        by_name = target in model.definitions and self.random.random() < 0.5
+        keys = model.list_keys(target) if by_name else {key}
         with model.check_step(may_lose=model.list_users(keys)):  # an unfinished repetition's snapshots are set aside
-            model.command("clean", "--restore", target.name, "--profile", target.profile)
+            model.command("clean", "--restore", target.name if by_name else key)
 
     # The parts of commands
 
     def _address(self, target: Target) -> Words:
         """Return the name of an experiment, and mostly omit its profile if the name implies it."""
-        profiles = [one.profile for one in self.model.started if one.name == target.name]
-        implied = [DEFAULT_PROFILE] if target.name == TABLE else profiles
-        if implied == [target.profile] and self.random.random() < 0.7:
+        if (target.name != TABLE or target.profile == DEFAULT_PROFILE) and self.random.random() < 0.7:
             return (target.name,)
         return (target.name, "--profile", target.profile)
 
@@ -449,7 +479,7 @@ class RandomCommands:
             return ()
         command = " ".join(definition.words)
         options: list[Sequence[str]] = [option for needed, option in DISPLAY_OPTIONS if needed in command]
-        options.append(("--caption", definition.write_caption(target.profile)))
+        options.append(("--caption", next(self.captions)))
         return tuple(word for option in options if self.random.random() < 0.5 for word in option)
 
     def _choose_source(self, target: Target) -> Target | None:
@@ -469,9 +499,16 @@ class RandomCommands:
 
     def _read_details(self, target: Target) -> pd.DataFrame:
         file = locate_details(self.model.workspace.root / target.folder, target.name)
-        return pd.read_csv(file).dropna(subset="ours")
+        return pd.read_csv(file)
+
+    def _read_main_table(self, target: Target) -> Files:
+        """Return a table without its notes, which say by which code each run was computed."""
+        return {
+            file: text
+            for file, text in read_tables(self.model.workspace, target).items()
+            if file.parent == target.folder
+        }
 
 
-def _read_name(answer: Answer) -> str:
-    (line,) = (line for line in answer.output.splitlines() if line.startswith("experiment: "))
-    return line.split()[1].rstrip(",")
+def _list_ids(target: Target) -> list[str]:
+    return [target.name, target.name.removeprefix("table")]

@@ -8,11 +8,12 @@ from typing import NamedTuple
 
 from tests.support.stress.workspace import Workspace
 
+TABLE = "table5b"
 DEFAULT_PROFILE = "laptop"
 OTHER_PROFILE = "short"
 PROFILES = (DEFAULT_PROFILE, OTHER_PROFILE)
 _BUILT = "tables/built"
-_FOLDERS = (_BUILT, "home/experiments", "home/unsaved")
+_FOLDERS = (_BUILT, "home/experiments")
 _SHARED_FILES = ("harness.bib",)
 _TABLE_SUFFIXES = (".csv", ".md", ".tex")
 
@@ -20,7 +21,7 @@ Files = dict[Path, bytes]  # by their path in the checkout
 
 
 class Target(NamedTuple):
-    """An experiment at one profile."""
+    """An experiment with its profile. Only a table of the papers can have several."""
 
     name: str
     profile: str
@@ -29,20 +30,13 @@ class Target(NamedTuple):
         return f"{self.name} ({self.profile})"
 
     def owns(self, file: Path) -> bool:
-        """Return whether a file is a report at this profile, or a part of the definition, which all profiles share."""
         if file.is_relative_to(_BUILT):
-            name = file.name.partition(".")[0]
-            folder = file.parts[2]
-        else:
-            name, folder = file.parts[2:4]
-        profile = folder.partition("-from-")[0]
-        return name == self.name and (profile == self.profile or profile not in PROFILES)
+            return file.name.partition(".")[0] == self.name and file.parts[2].partition("-")[0] == self.profile
+        return file.parts[2] == self.name
 
     @property
     def folder(self) -> Path:
-        if self.name.startswith("table"):
-            return Path(_BUILT, self.profile)
-        return Path("home/experiments", self.name, self.profile)
+        return Path(_BUILT, self.profile) if self.name == TABLE else Path("home/experiments", self.name)
 
 
 def read_files(workspace: Workspace) -> Files:
@@ -60,8 +54,13 @@ def read_files(workspace: Workspace) -> Files:
 def read_tables(workspace: Workspace, target: Target) -> Files:
     """Return an experiment's tables in all formats, with their notes and macros."""
     files = read_files(workspace)
-    reports = [file for file in files if target.owns(file) and file.is_relative_to(target.folder)]
+    reports = [file for file in files if target.owns(file) and "-from-" not in str(file)]
     return {file: files[file] for file in reports if file.suffix in _TABLE_SUFFIXES}
+
+
+def read_saved_files(workspace: Workspace) -> dict[str, str]:
+    """Return the file of each saved experiment, by its name."""
+    return {file.parent.name: file.read_text() for file in workspace.home.glob("experiments/*/experiment.yaml")}
 
 
 def list_changed(before: Files, after: Files) -> list[Path]:

@@ -9,7 +9,6 @@ import os
 import shutil
 import threading
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -88,7 +87,7 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
 
     (files,) = find_runs(site, condition=IS_FILES_ROW)
     folder = Path(client.download_artifacts(files.info.run_id, ""))
-    assert (folder / "rates.csv").read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
+    assert (folder / "rates.csv").read_text() == (site.home / "experiments/rates/rates.csv").read_text()
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
 
 
@@ -262,7 +261,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     write_run(site.runs, odd.evaluation, updates=(), results={VALID_TOP1: math.nan, TOP1: math.inf})
     site.runs.metric_log(odd.encoder_key).append(4, {"pretrain.loss": math.inf, "pretrain.spread": 0.5})
     write_run(site.runs, outdated.evaluation, results={VALID_TOP1: 99.0}, inputs={f"run:{outdated.encoder_key}": "old"})
-    table = site.home / "experiments/rates/laptop/supporting/rates.details.csv"
+    table = site.home / "experiments/rates/supporting/rates.details.csv"
     assert main(["report", "rates"]) == 0
     recorded = table.read_text()
     results = harness.results("rates")
@@ -279,7 +278,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     assert harness.results("rates", source=source).equals(results)
     assert harness.curves("rates", source=source).equals(curves)
     assert main(["report", "rates", "--from", source]) == 0
-    assert (site.home / "experiments/rates/laptop-from-mlflow/supporting/rates.details.csv").read_text() == recorded
+    assert (site.home.parent / "tables/built/laptop-from-mlflow/supporting/rates.details.csv").read_text() == recorded
 
 
 def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
@@ -293,7 +292,7 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     client.delete_run(deleted.info.run_id)
     client.create_run(doubled.info.experiment_id, tags=doubled.data.tags | {"harness.created": "9"})
     assert main(["report", "rates"]) == 0
-    assert "99.9" not in (site.home / "experiments/rates/laptop/rates.md").read_text()
+    assert "99.9" not in (site.home / "experiments/rates/rates.md").read_text()
     assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0, 30.0]
     assert len(find_runs(site, condition="")) == 4
     alone = harness.results("rates", source=site.tracking_uri).query("metric == 'linear.valid.top1'")
@@ -405,7 +404,7 @@ def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_sweep()
-    table = site.home / "experiments/rates/laptop/supporting/rates.details.csv"
+    table = site.home / "experiments/rates/supporting/rates.details.csv"
     assert main(["report", "rates"]) == 0
     expected = table.read_text()
     (site.home / "damaged.db").write_bytes(b"no database " * 100)
@@ -600,9 +599,10 @@ def test_mlflow_shows_only_the_score_on_the_present_test_split(site: Site, monke
 
 @pytest.mark.soak
 def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
-    best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None).with_display(test="all")
-    save_experiment(best, expand_experiment(best, "laptop"))
-    add_to_index(site.home, expand_experiment(replace(best, seed_count=2), "laptop"))
+    write_sweep(seeds=4)
+    best = harness.Study("rates", name="best", first_seed=1, seeds=2).resolved
+    save_experiment(best.experiments["best"], best.table_specs[0])
+    add_to_index(site.home, best.table_specs[0])
     assert main(SYNC) == 0
     assert {row.data.params["seed"] for row in find_runs(site, "best (laptop)")} == {"1", "2"}
 
@@ -659,4 +659,4 @@ def test_sync_sends_the_tables_that_were_written_during_an_outage(site: Site, mo
     assert main(SYNC) == 0
     (files,) = find_runs(site, condition=IS_FILES_ROW)
     sent = Path(MlflowClient(site.tracking_uri).download_artifacts(files.info.run_id, "rates.csv"))
-    assert sent.read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
+    assert sent.read_text() == (site.home / "experiments/rates/rates.csv").read_text()
