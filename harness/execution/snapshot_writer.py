@@ -6,10 +6,10 @@ import json
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from harness.core.files import make_folder, path_exists, read_file, write_json
+from harness.core.files import list_folder, make_folder, path_exists, read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.text import join_words
-from harness.tracking.records import SNAPSHOTS_FOLDER, RecordError, snapshot_file
+from harness.tracking.records import SNAPSHOTS_FOLDER, RecordError, attempt_number, snapshot_file
 from harness.tracking.snapshots import REQUEST_FILE, list_snapshots
 from harness.training.pretraining import Pretraining
 
@@ -20,16 +20,15 @@ class SnapshotWriter:
     def __init__(
         self, attempt: Path, task: Pretraining, requested: Sequence[int] | None, note: Callable[[str], None]
     ) -> None:
-        """Keep the `requested` epochs; with None, keep the epochs that were requested before an interruption."""
+        """Keep the `requested` epochs; with None, keep the epochs that were last requested for this run."""
         self._attempt = attempt
         self._task = task
         self._note = note
         self._has_begun = False
-        file = attempt / SNAPSHOTS_FOLDER / REQUEST_FILE
         if requested is not None:
-            make_folder(file.parent)
-            write_json(file, list(requested))
-        self._epochs_by_step = {task.count_steps(epoch): epoch for epoch in _read_request(file)}
+            make_folder(attempt / SNAPSHOTS_FOLDER)
+            write_json(attempt / SNAPSHOTS_FOLDER / REQUEST_FILE, list(requested))
+        self._epochs_by_step = {task.count_steps(epoch): epoch for epoch in _read_request(attempt)}
 
     def save_if_due(self, step: int) -> None:
         """Save a snapshot if a requested epoch ends with this step, which is counted from 1.
@@ -55,8 +54,12 @@ class SnapshotWriter:
             )
 
 
-def _read_request(file: Path) -> tuple[int, ...]:
-    if not path_exists(file):
+def _read_request(attempt: Path) -> tuple[int, ...]:
+    """Return the latest request. A repeated run keeps its snapshots, because other experiments may evaluate them."""
+    attempts = sorted(list_folder(attempt.parent), key=attempt_number, reverse=True)
+    files = [folder / SNAPSHOTS_FOLDER / REQUEST_FILE for folder in attempts if attempt_number(folder)]
+    file = next(filter(path_exists, files), None)
+    if file is None:
         return ()
     try:
         return from_dict(tuple[int, ...], json.loads(read_file(file)))

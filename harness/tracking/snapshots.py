@@ -1,7 +1,7 @@
 """Find the snapshots of a pretraining run: the copies of its encoder that `--snapshot-every` keeps.
 
     runs/<key>/attempt-N/snapshots/
-        requested.json          the epochs to keep, so that any command that resumes the run keeps them too
+        requested.json          the epochs to keep, so that any command that resumes or repeats the run keeps them too
         epoch-10.safetensors    the encoder after 10 epochs
 
 The last epoch has no snapshot, because the run saves its encoder then anyway. Snapshots are not part of the run key.
