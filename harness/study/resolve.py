@@ -191,16 +191,7 @@ def _define(target: Experiment, changes: Mapping[str, Any], importer: Importer) 
     if "encoders" in changes or target.origin.files:
         experiment = use_training_data(experiment, profile)
 
-    experiment = replace(experiment, profile=profile, precision=choose_precision(experiment.precision))
-    if experiment.values == "recipe":  # all profiles give the same runs
-        experiment = replace(experiment, profile="")
-    if experiment.precision != DEFAULT_PRECISION:
-        usual = replace(experiment, precision=DEFAULT_PRECISION)
-        if (
-            not usual.has_runs
-            or expand_experiment(usual, profile).runs() == expand_experiment(experiment, profile).runs()
-        ):
-            experiment = usual
+    experiment = _set_scale(experiment, profile)
     if experiment.is_packaged:
         return experiment
 
@@ -211,7 +202,11 @@ def _define(target: Experiment, changes: Mapping[str, Any], importer: Importer) 
             problem = f"{target.name} is saved with other runs ({describe_differences(target, experiment)})"
             raise ConfigError(problem, "choose another name with --name")
     else:
-        experiment = experiment.with_origin(digest=hash_experiment(experiment))
+        try:
+            experiment = experiment.with_origin(digest=hash_experiment(experiment))
+        except ConfigError:
+            expand_experiment(experiment, profile)  # its error has the line that names the faulty file
+            raise
         is_derived = origin.was_saved and experiment.origin.digest != origin.digest
     if is_derived:  # a caption describes the runs that it was written for
         best = {key: value for key, value in experiment.display.best.items() if key != "caption"}
@@ -220,6 +215,16 @@ def _define(target: Experiment, changes: Mapping[str, Any], importer: Importer) 
     if not experiment.name or (is_derived and "name" not in changes and has_default_name(target)):
         return replace(experiment, name=choose_default_name(experiment))
     return experiment
+
+
+def _set_scale(experiment: Experiment, profile: str) -> Experiment:
+    """Return an experiment that states its profile and its precision, but only if they affect its runs."""
+    stated = "" if experiment.values == "recipe" else profile
+    chosen = replace(experiment, profile=stated, precision=choose_precision(experiment.precision))
+    usual = replace(chosen, precision=DEFAULT_PRECISION)
+    if chosen == usual or not usual.has_runs:
+        return usual
+    return usual if expand_experiment(usual, profile).runs() == expand_experiment(chosen, profile).runs() else chosen
 
 
 def _list_fitting_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Refusals) -> list[str]:

@@ -5,17 +5,13 @@ from __future__ import annotations
 import errno
 import shutil
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand_table
 from harness.launch.driver import driver_folder
 from harness.planning.site import read_site
-from harness.tracking.records import Record, RunsFolder
-from harness.tracking.run_index import add_to_index
 from tests.support.messages import mentions
 
 
@@ -38,19 +34,6 @@ def test_without_a_terminal_nothing_is_removed(
     assert other.exists()
     clean(other.name, "--yes")
     assert not other.exists()
-
-
-@pytest.mark.usefixtures("outside_checkout")
-@pytest.mark.parametrize("name", ["table5b", "table5b:byol"])
-def test_clean_by_name_keeps_pretraining_runs(name: str, runs: RunsFolder, write_record: Callable[..., Record]) -> None:
-    """Check that the name of a table or a cell deletes only evaluations, since other tables may need the encoder."""
-    table = expand_table("5b", "laptop", seeds=1, cell="byol")
-    add_to_index(read_site().home, table)  # as `harness run` does
-    (byol,) = table.cell_seeds
-    write_record(byol.encoder, "done")
-    write_record(byol.evaluation, "done")
-    clean(name, "--yes")
-    assert runs.keys() == [byol.encoder_key]
 
 
 @pytest.mark.parametrize(("answer", "stays"), [("", True), ("no", True), ("y", False), ("Yes", False)])

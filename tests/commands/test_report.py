@@ -49,7 +49,7 @@ def test_report_from_read_only_results_without_an_mlflow_database(
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, checkout.home / "mlflow.db", checkout.home / "runs", "harness mlflow sync")
     assert not (checkout.home / "mlflow.db").exists()
-    built = checkout.root / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv"
+    built = checkout.root / "tables" / "built" / "laptop-1seed" / "supporting" / "table5b.details.csv"
     assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
@@ -99,7 +99,7 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
     built = tmp_path / "tables" / "built"
-    lines = (built / "laptop" / "supporting" / "table5b.notes.md").read_text().splitlines()
+    lines = (built / "laptop-1seed" / "supporting" / "table5b.notes.md").read_text().splitlines()
     (note,) = (line for line in lines if UNKNOWN_FILES in line)
     assert "byol" in note
     assert "simclr" not in note
@@ -107,7 +107,7 @@ def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_fil
     report = Study("5b", seeds=1, source=tmp_path / "results.json").report()
     table = report.tables["5b"]
     origin = describe_origin(table)
-    notes = (built / "laptop-from-results" / "supporting" / "table5b.notes.md").read_text()
+    notes = (built / "laptop-1seed-from-results" / "supporting" / "table5b.notes.md").read_text()
     assert notes.count(origin) == report.lines.count(origin) == 1
     assert origin != describe_origin(replace(table, changed_code={}))
     assert UNKNOWN_FILES not in notes
@@ -128,10 +128,10 @@ def test_the_origin_names_the_commit_of_the_runs_and_only_a_known_version(commit
 @pytest.mark.parametrize(
     ("table", "profile", "shown"), [("1a", "gpu-day", True), ("1b", "gpu-day", False), ("1a", "cpu-evening", False)]
 )
-def test_the_note_of_a_profile(table: str, profile: str, shown: bool, own_checkout: Path) -> None:
+def test_the_note_of_a_profile(table: str, profile: str, shown: bool, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that published CIFAR-10 results are noted for the baseline of `gpu-day`, and not at `cpu-evening`."""
     assert main(["report", table, "--profile", profile]) == 0
-    assert ("92.58" in (own_checkout / "tables" / "built" / profile / f"table{table}.md").read_text()) == shown
+    assert ("92.58" in capsys.readouterr().out) == shown
 
 
 @pytest.fixture

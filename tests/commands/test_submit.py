@@ -296,7 +296,7 @@ def test_jobs_with_the_same_short_name_keep_their_own_names(sbatch_log: Path) ->
         assert main(["sweep", "byol", "--grid", f"tau={values}", "--submit"]) == 0
         arguments, _ = json.loads(sbatch_log.read_text())
         with open_job(Path(arguments[-1])) as job:
-            (experiment,) = Study(job.request).experiments
+            (experiment,) = job.request.experiments
         assert experiment.grid == Study(experiment.name).experiments[0].grid == {"objective.tau_base": [float(values)]}
         names.append(experiment.name)
     assert names[:2] == names[2:]

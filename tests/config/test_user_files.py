@@ -435,7 +435,7 @@ def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() ->
 def test_a_queued_job_keeps_literal_values() -> None:
     study = Study(write("mine.yaml", "epochs: 1000"))
     with open_job(write_job(study.resolved, study.resolved.site.home)) as queued:
-        (table,) = Study(queued.request).resolved.table_specs
+        (table,) = queued.table_specs
     assert table.cell_seeds[0].settings["schedule.epochs"] == 1000
 
 

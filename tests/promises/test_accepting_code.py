@@ -28,7 +28,7 @@ def read_pretraining(workspace: Workspace) -> dict[str, str]:
     return dict(explained["seeds"][0]["runs"]["encoder"])
 
 
-def read_notes(workspace: Workspace, variant: str = "laptop") -> str:
+def read_notes(workspace: Workspace, variant: str = "mine") -> str:
     (file,) = workspace.root.glob(f"**/{variant}/supporting/mine.notes.md")
     return file.read_text()
 
@@ -47,7 +47,7 @@ def test_accepted_results_stay_unchanged_until_the_next_edit(workspace: Workspac
     assert "accept-code mine" in workspace.show("later").warnings
 
     assert TRAINING_CODE in workspace.do(ACCEPT).output
-    workspace.do("run mine --redo-changed --yes")
+    workspace.do("run mine")
     assert (workspace.show("mine").numbers, read_records(workspace), cheap_runs.work) == before
     assert workspace.show("mine").warnings == workspace.show("later").warnings == ""
 
@@ -60,6 +60,27 @@ def test_accepted_results_stay_unchanged_until_the_next_edit(workspace: Workspac
     write_version(TRAINING_CODE, 3)
     workspace.do("run mine --redo-changed --yes")
     assert REASON not in read_notes(workspace), "a repeated run has no acceptance"
+
+
+def test_every_accepted_file_is_named_and_redo_changed_overrides_the_acceptance(
+    workspace: Workspace, cheap_runs: CheapRuns
+) -> None:
+    workspace.do(TRAINING)
+    before = workspace.show("mine").numbers
+    for file in (TRAINING_CODE, SHARED_CODE):
+        write_version(file, 1)
+    assert mentions(workspace.do(ACCEPT.removesuffix(" --yes"), code=2).output, TRAINING_CODE, SHARED_CODE)
+    assert workspace.show("mine").warnings, "nothing is accepted without an answer"
+    workspace.do(ACCEPT)
+    workspace.do("report mine")
+    assert mentions(read_notes(workspace), TRAINING_CODE, SHARED_CODE, REASON)
+
+    workspace.do("run mine --redo-changed --yes")
+    assert workspace.show("mine").numbers != before
+    assert REASON not in read_notes(workspace)
+    work = cheap_runs.work
+    workspace.do("run mine --redo-changed --yes")
+    assert cheap_runs.work == work
 
 
 @pytest.mark.usefixtures("cheap_runs", "drawn_figures")

@@ -56,7 +56,7 @@ def test_evaluate_uses_the_finished_seeds_and_never_pretrains(workspace: Workspa
     assert read_values(workspace, "later", "mine") == read_values(workspace, "mine", "byol")
     assert list(read_values(workspace, "later", "mine")) == [5, 6]
     assert mentions(workspace.do("evaluate mine --seeds 3", code=2).warnings, "mine", 2, 3)
-    assert mentions(workspace.do("run later --seeds 3", code=2).warnings, "mine", 2, 3)
+    assert mentions(workspace.do("run later --seeds 3 --replace", code=2).warnings, "mine", 2, 3)
     assert cheap_runs.work == work, "the run has this evaluation already"
     assert "import" not in (workspace.home / "experiments/later/supporting/later.notes.md").read_text()
 
@@ -82,7 +82,7 @@ def test_the_summary_does_not_add_up_the_seeds_of_different_rows(workspace: Work
 def test_files_and_grids_refer_to_runs_like_options(workspace: Workspace) -> None:
     workspace.do(f"{TRAINING} --seeds 2")
     Path("later.yaml").write_text("encoders: [mine]\n")
-    workspace.do("run later.yaml")
+    workspace.do("run later.yaml --name later")
     assert read_values(workspace, "later", "mine") == read_values(workspace, "mine", "byol")
     Path("further.yaml").write_text("extends: byol\nweights: mine@20\n")
     workspace.do("run further.yaml --name further")
@@ -245,9 +245,12 @@ def test_the_warning_about_an_edited_file_is_shared(workspace: Workspace, file: 
     use(workspace, "chain")
     write_version(file, 1)
     assert Path(file).name in workspace.show("later").warnings
-    workspace.do(f"{training} --snapshot-every 20")
+    before = workspace.show("later").numbers
+    workspace.do(f"{training} --snapshot-every 20 --replace")
     assert mentions(workspace.show("later").warnings, "mine", "middle")
-    use(workspace, "chain")
+    assert workspace.show("later").numbers == before
+    for command in USES["chain"]:
+        workspace.do(f"{command} --replace")
     assert not workspace.show("later").warnings
 
 

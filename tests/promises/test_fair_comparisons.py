@@ -165,7 +165,7 @@ def test_each_winner_meets_the_winner_of_the_baseline(write_record: Callable[...
 
 
 def test_the_interval_of_recorded_runs_matches_the_paired_t_test() -> None:
-    results = harness.results("table5b", source=RECORDED).query("metric == 'linear.top1'")
+    results = harness.results("table5b", seeds=3, source=RECORDED).query("metric == 'linear.top1'")
     byol, simclr = (results[results["cell"] == cell] for cell in ("byol", "simclr"))
     interval = stats.ttest_rel(byol["value"], simclr["value"]).confidence_interval()
     assert byol["seed_difference"].tolist() == pytest.approx(byol["value"].to_numpy() - simclr["value"].to_numpy())

@@ -67,7 +67,7 @@ def test_a_submitted_table_is_made_by_its_job(
 
     monkeypatch.delenv("RAY_ADDRESS")
     assert main([*arguments[start + 1 :], "--debug"]) == 0
-    table = pd.read_csv(checkout.root / "tables/built/laptop/supporting/table5b.details.csv").set_index("cell")
+    table = pd.read_csv(checkout.root / "tables/built/laptop-1seed/supporting/table5b.details.csv").set_index("cell")
     assert table["status"].to_dict() == {"byol": "complete", "simclr": "complete"}
     assert table["paper"].to_dict() == {"byol": 72.5, "simclr": 69.4}
 
@@ -85,7 +85,7 @@ def test_a_sweep_trains_each_combination_once() -> None:
     assert not list(Path("home").glob("runs/*")), "a plan starts nothing"
     for rates in ("0.2", "0.2,0.4"):
         with watch_updates() as updates:
-            assert main(["sweep", *command, "--grid", f"optimizer.base_lr={rates}", "--debug"]) == 0
+            assert main(["sweep", *command, "--grid", f"optimizer.base_lr={rates}", "--replace", "--debug"]) == 0
         assert len(updates) == 2 * SHORT_UPDATES
 
     results = harness.results("mine").query("cell != 'untrained'")
@@ -120,11 +120,13 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
     assert row[["difference", "difference_low", "difference_high"]].tolist() == pytest.approx([difference, *interval])
 
     folder = Path("home/experiments/barlow")
-    shutil.rmtree(folder)
+    shutil.rmtree(folder / "supporting")
+    for file in folder.glob("barlow.*"):
+        file.unlink()
     assert main(["report", "barlow"]) == 0
     endings = ("csv", "md", "tex", "svg", "png", "pdf", "figure.tex")
     names = {f"barlow.{ending}" for ending in endings}
-    assert {path.name for path in folder.iterdir()} == {"index.html", "supporting", *names}
+    assert {path.name for path in folder.iterdir()} == {"experiment.yaml", "files", "index.html", "supporting", *names}
     supporting = {"barlow.details.csv", "barlow.notes.md", "barlow.numbers.tex"}
     assert {path.name for path in (folder / "supporting").iterdir()} == supporting
     macros = (folder / "supporting" / "barlow.numbers.tex").read_text()

@@ -13,6 +13,7 @@ import pytest
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.reading import saved_names
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
 from harness.study.stages import summarize_study
@@ -243,6 +244,15 @@ def test_an_override_beats_a_cell_in_every_copy_of_the_saved_experiment(workspac
     shutil.copy(workspace.home / "experiments/saved/experiment.yaml", "copy.yaml")
     workspace.do("export results")
     assert read_keys("saved") == read_keys("copy.yaml") == expected
-    workspace.do("run saved --set lr=0.7")
-    assert read_keys(str(workspace.home / "experiments/saved/earlier-1.yaml")) == expected
+    workspace.do("run saved --set lr=0.7 --replace")
+    (former,) = set(saved_names()) - {"saved"}
+    assert read_keys(former) == expected
     assert read_keys("saved", source="results.json.gz") == expected
+
+
+@pytest.mark.parametrize("option", ["set", "grid"])
+def test_a_preset_removes_the_augmentations_of_an_earlier_recipe(option: str) -> None:
+    recipe = write("mine.yaml", extends="byol", **JITTER)
+    assert list(read_views(expand(recipe), *JITTER).values()) == [[0.5, 0.5]]
+    table = expand(recipe, **{option: {"augmentations": "crop_only" if option == "set" else ["crop_only"]}})
+    assert list(read_views(table, *JITTER).values()) == [[0, 0]]

@@ -19,6 +19,7 @@ from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_plan, run_here, write_jpeg_digits
 from tests.support.stress.cheap_runs import TRAINING_CODE, CheapRuns
 from tests.support.stress.workspace import METHOD, TRANSFORM, Workspace, write_version
+from tests.support.sweeps import saved_file
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
@@ -93,8 +94,8 @@ def test_mended_labels_are_named_until_their_folder_is_named_again(capsys: pytes
     image = min(Path("photos/train/3").iterdir())
     image.rename(Path("photos/train/8", image.name))
     assert all(folder in warning for warning in read_warnings(capsys))
-    assert read_plan("mine", "--data", "./photos")["to_run"] == 3
-    run_here("mine", "--data", "./photos")
+    assert read_plan("mine", "--data", "./photos", "--replace")["to_run"] == 3
+    run_here("mine", "--data", "./photos", "--replace")
     assert folder not in str(read_warnings(capsys))
 
 
@@ -185,18 +186,20 @@ def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixtu
     ("file", "command"),
     soak_except([(METHOD, ["run", "--debug"]), (METHOD, ["plan"]), (TRANSFORM, ["report"])], (METHOD, ["plan"])),
 )
-def test_an_edited_file_is_named_with_its_old_copy(
+def test_an_edited_file_is_named_with_the_experiment_that_has_its_old_copy(
     file: str, command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    experiment = [METHOD, "--set", f"augmentations={TRANSFORM}", "--name", "mine"]
-    run_here(*experiment)
+    experiment = [METHOD, "--set", f"augmentations={TRANSFORM}"]
+    run_here(*experiment, "--name", "first")
     old = Path(file).read_text()
     write_version(file, 1)
     capsys.readouterr()
     assert main([*command, *experiment]) == 0
     (notice,) = capsys.readouterr().err.splitlines()
     assert [name for name in (METHOD, TRANSFORM) if mentions(notice, name)] == [file]
-    assert Path(notice.split()[-1]).read_text() == old
+    assert mentions(notice, "first")
+    (copy,) = saved_file("first").parent.rglob(Path(file).name)
+    assert copy.read_text() == old
     assert "HARNESS_PRECISION" not in notice
 
 

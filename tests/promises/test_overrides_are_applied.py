@@ -1,4 +1,4 @@
-"""Overrides are applied exactly as given, and an experiment name refers to what was last run under it."""
+"""Overrides are applied exactly as given, and a name refers to the experiment that is saved under it."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def list_pretrainings(*targets: str, **options: Any) -> dict[str, Any]:
 
 def read_macros(name: str) -> dict[str, str]:
     """Return the test score that LaTeX prints for each name of a cell."""
-    text = Path("home", "experiments", name, "laptop", "supporting", f"{name}.numbers.tex").read_text()
+    text = Path("home", "experiments", name, "supporting", f"{name}.numbers.tex").read_text()
     return dict(re.findall(rf"\\harnessdefine{{{name}}}{{([^}}]+)}}{{top1}}{{([^}}]+)}}", text))
 
 
@@ -146,31 +146,29 @@ def test_a_mended_method_replaces_the_old_one_under_the_same_name(capsys: Captur
     faulty = read_weights("study:mine")
     simclr = read_weights("study:simclr")
     write_method()
-    capsys.readouterr()
-    run_here(*command)
-    said = capsys.readouterr().out
-    assert saved_names() == ["study"]
+    assert mentions(refuse(capsys, "run", *command), "study", "methods", "--replace")
+    run_here(*command, "--replace")
+    (former,) = set(saved_names()) - {"study"}
+    assert former in capsys.readouterr().out
     assert read_weights("study:mine") != faulty
     assert read_weights("study:simclr") == simclr
-    (line,) = (line for line in said.splitlines() if "earlier-1.yaml" in line)
-    assert any(mentions(other, "study", "methods") for other in said.splitlines()), "the key that has changed"
-    assert mentions(line, 2, 5), "2 of the 5 runs are new"
 
-    (earlier,) = re.findall(r"[\w./-]+earlier-1\.yaml", line)
     with watch_updates() as updates:
-        run_here(earlier)
+        run_here(former)
     assert not updates
-    assert read_weights("study:mine") == faulty
+    assert read_weights(f"{former}:mine") == faulty
 
 
 @pytest.mark.soak
 def test_a_grid_changes_that_setting_of_a_saved_experiment() -> None:
     run_here(RECIPE, *SHORT, "--set", "optimizer.base_lr=0.5", "--name", "study")
-    run_here("study", "--grid", "optimizer.base_lr=0.5,2")
-    assert saved_names() == ["study"]
+    run_here("study", "--grid", "optimizer.base_lr=0.5,2", "--replace")
     assert list(list_pretrainings("study")) == ["base_lr0.5", "base_lr2"]
-    assert list(list_pretrainings("study", grid={"optimizer.base_lr": [3, 4]})) == ["base_lr3", "base_lr4"]
-    (spec,) = list_pretrainings("study", set={"optimizer.base_lr": 7}).values()
+    assert list(list_pretrainings("study", grid={"optimizer.base_lr": [3, 4]}, name="other")) == [
+        "base_lr3",
+        "base_lr4",
+    ]
+    (spec,) = list_pretrainings("study", set={"optimizer.base_lr": 7}, name="other").values()
     assert (spec.optimizer.base_lr, spec.schedule.epochs) == (7, 1)
 
 
@@ -179,7 +177,7 @@ def test_a_report_of_other_settings_leaves_the_tables_of_a_name() -> None:
     run_here(RECIPE, *SHORT, "--name", "study")
     table = Path("home/experiments/study/supporting/study.details.csv")
     before = table.read_text()
-    assert main(["report", "study", "--grid", "optimizer.base_lr=0.5,1.0"]) == 0
+    assert main(["report", "study", "--grid", "optimizer.base_lr=0.5,1.0"]) == 2
     assert table.read_text() == before
 
 
@@ -198,12 +196,12 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
     assert expand_named("study.best").cell_seeds[0].pretraining.objective.method == tried
 
     def interrupt(_update: int) -> None:
-        if saved_file("study").with_name("earlier-1.yaml").exists():
+        if len(saved_names()) > 1:
             raise KeyboardInterrupt
 
     with watch_updates(interrupt):
-        assert main(["run", *command, "--debug"]) == 130
-    assert not list(Path("home/experiments").rglob("study.best.*"))
+        assert main(["run", *command, "--replace", "--debug"]) == 130
+    assert not list(saved_file("study").parent.rglob("study.best.*"))
 
 
 @pytest.mark.soak
@@ -214,7 +212,7 @@ def test_a_mended_encoder_replaces_its_row(install_activation: Callable[[str], N
     Path("net.py").write_text(ENCODER.replace("8, 16", "8, 4"))
     assert main(["report", "study"]) == 0
     assert "net.py" in capsys.readouterr().err
-    run_here("study", "--encoder", "net.py")
+    run_here("study", "--encoder", "net.py", "--replace")
     after = harness.results("study")
     assert set(before["cell"]) == set(after["cell"]) == {"net"}
     assert set(before["encoder_key"]) != set(after["encoder_key"])
@@ -274,7 +272,7 @@ def test_a_requeued_job_runs_what_was_submitted(submit: Callable[..., list[str]]
     submitted = read_weights("study:mine")
 
     write_method(weight=2.0)
-    run_here("--method", "mine.py", *SHORT, "--name", "study")
+    run_here("--method", "mine.py", *SHORT, "--name", "study", "--replace")
     table = Path("home/experiments/study/supporting/study.details.csv").read_text()
     recipe = Path("experiments/recipes", f"{RECIPE}.yaml")
     text = recipe.read_text()
@@ -323,7 +321,7 @@ def test_comments_and_formatting_are_no_part_of_a_method() -> None:
 def test_a_name_tells_of_a_file_that_has_changed_since(edited: str, capsys: Capture) -> None:
     write_method()
     Path("study.yaml").write_text("methods: [mine.py]\nevaluate: none\nset: {schedule.epochs: 1, data.image_size: 8}\n")
-    run_here("study.yaml")
+    run_here("study.yaml", "--name", "study")
     run_here("study")
     assert edited not in capsys.readouterr().err
     Path(edited).write_text(Path(edited).read_text().replace("square", "abs").replace("epochs: 1", "epochs: 2"))
@@ -430,7 +428,9 @@ def test_an_encoder_whose_output_has_changed_is_another_encoder(install_activati
     assert read_plan(*command)["to_run"] == 0
     install_activation("sin")
     assert read_plan(*command)["to_run"] == 1
-    assert main(["run", "study", "--evaluate", "linear_imagenet", "--debug"]) == 1, "the old encoder is gone"
+    assert main(["run", "study", "--evaluate", "linear_imagenet", "--replace", "--debug"]) == 1, (
+        "the old encoder is gone"
+    )
 
 
 @pytest.mark.parametrize("command", ["status", "report", "prepare", "plan", "doctor"])
@@ -450,7 +450,7 @@ def test_the_results_of_an_encoder_are_read_without_executing_it(install_activat
     install_activation("relu")
     Path("study.yaml").write_text("encoders: [net.py]\nevaluate: knn_imagenet\n")
     read_network_costs.cache_clear()  # an earlier test of this process may have counted the same encoder
-    run_here("study.yaml")
+    run_here("study.yaml", "--name", "study")
     Path("executed").unlink()
     shutil.rmtree("home/costs")  # with these counts, an estimate would not need the encoder either
     read_network_costs.cache_clear()

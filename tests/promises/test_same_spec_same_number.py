@@ -31,7 +31,7 @@ def test_a_plan_has_the_recorded_keys(profile: str) -> None:
 
 
 def test_recorded_runs_are_still_found() -> None:
-    results = harness.results("table5b", source=RECORDED)
+    results = harness.results("table5b", seeds=3, source=RECORDED)
     assert set(results["state"]) == {"done"}
     means = results.query("metric == 'linear.top1'").groupby("cell")["value"].mean()
     assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]
@@ -53,15 +53,16 @@ def test_a_laptop_runs_one_seed_unless_more_are_asked_for(words: str, pretrainin
 
 
 @pytest.mark.slow
-def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
-    """This applies to a results directory. An exported file is final, so it shows every recorded seed."""
+def test_a_table_shows_only_its_own_seeds_and_mentions_further_ones() -> None:
     study = harness.Study(["table5b", "table19"], seeds=3)
     keys = [run.key for run in study.plan().plan.runs]
     for record in ResultsFile(RECORDED).list_records(keys):
         study.resolved.site.runs.write(record)
-    assert set(harness.results("table5b")["seed"]) == {0, 1, 2}
-    assert set(harness.results("table19")["seed"]) == {0}, "it shares only some runs with Table 5b"
-    assert set(harness.results("table19", source=RECORDED)["seed"]) == {0, 1, 2}
+    for options in ({}, {"source": RECORDED}):
+        assert set(harness.results("table5b", **options)["seed"]) == {0}
+        assert set(harness.results("table5b", seeds=3, **options)["seed"]) == {0, 1, 2}
+    assert "--seeds 3" in str(harness.Study("table5b").report())
+    assert "--seeds 3" not in str(harness.Study("table19").report()), "it shares only some runs with Table 5b"
 
 
 @pytest.mark.slow

@@ -19,6 +19,7 @@ from harness.planning.plan import Plan
 from harness.reporting.formats.markdown import render_markdown
 from harness.study.report import Report
 from harness.study.search import recall_experiment
+from harness.study.stages import report_study
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.messages import mentions
@@ -26,7 +27,6 @@ from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, expand_named
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray")
-REPORT = Study.report
 BYOL, SIMCLR = "byol", "simclr"
 BOTH = ["--method", "byol", "--method", "simclr", "--name", "a"]
 OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1-log:0.001:0.1"]
@@ -125,14 +125,14 @@ def test_each_method_has_its_own_winner(
     assert list_trainings("a.best", BYOL) == [(0.1, 1), (0.1, 2)]
     assert list_trainings("a.best", SIMCLR) == [(0.4, 1), (0.4, 2)]
     assert expand_named("a.best").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
-    later = Study("a", trials=20, over={"optimizer.base_lr": [0.3, 0.5]}).plan().notes[-1]
+    later = Study("a", trials=20, over={"optimizer.base_lr": [0.3, 0.5]}, name="b").plan().notes[-1]
     assert re.findall(r"\d+", later) == ["2", "2"], "two winners, with two seeds each"
     assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
     legend = recall_experiment("a.best", "laptop").display.legend[0]
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
-    trials, best = map(render_markdown, REPORT(Study("a", source="results.json")).tables.values())
+    trials, best = map(render_markdown, report_study(Study("a", source="results.json").resolved).tables.values())
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
     assert legend in best
@@ -180,17 +180,17 @@ def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: d
     trained.clear()
     assert main(command) == 0
     assert trained == []
-    assert main(["search", "a", "--trials", "2"]) == 0
+    assert main(["search", "a", "--trials", "2", "--replace"]) == 0
     assert len(list_trainings("a", BYOL)) == 2
-    assert main(["search", "a", "--trials", "3"]) == 0
+    assert main(["search", "a", "--trials", "3", "--replace"]) == 0
     assert {rate for _, rate in trained} <= {max(rates[:2])}, "only another winner is tested"
 
     trained.clear()
-    assert main(["search", "a", "--method", "simclr"]) == 0
+    assert main(["search", "a", "--method", "simclr", "--replace"]) == 0
     assert trained == [(SIMCLR, rate) for rate in (*rates, max(rates))]
 
     trained.clear()
-    assert main(["search", "a", "--trials", "4"]) == 0
+    assert main(["search", "a", "--trials", "4", "--replace"]) == 0
     *earlier, added = (rate for rate, _ in list_trainings("a", BYOL))
     assert earlier == rates
     assert set(trained) == {(BYOL, added), (SIMCLR, added)}
@@ -250,12 +250,13 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
 
 
 @pytest.mark.slow
-def test_a_named_search_with_other_values_gets_new_winners(executed: list[tuple[str, int]]) -> None:
+def test_a_search_with_other_values_gets_another_name_and_new_winners(executed: list[tuple[str, int]]) -> None:
     assert main(["search", "byol_r50_300ep", "--seeds", "1", *OVER[:2], "--trials", "3"]) == 0
     (name,) = saved_names()
     assert main(["search", name, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
-    assert executed == [(name, 3), (f"{name}.best", 1), (name, 2), (f"{name}.best", 1)]
-    winner, _untrained = expand_named(f"{name}.best").cell_seeds
+    (other,) = set(saved_names()) - {name}
+    assert executed == [(name, 3), (f"{name}.best", 1), (other, 2), (f"{other}.best", 1)]
+    winner, _untrained = expand_named(f"{other}.best").cell_seeds
     assert winner.pretraining.optimizer.base_lr >= 1
 
 
@@ -299,4 +300,4 @@ def test_a_mistake_gives_one_sentence_and_saves_no_search(
 def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
     assert Study("a").resolved.tables == ("a", "a.best")
-    assert Study("a", profile="cifar10").resolved.tables == ("a",)
+    assert Study("a", profile="cifar10", name="b").resolved.tables == ("b",)

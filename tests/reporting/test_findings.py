@@ -128,7 +128,7 @@ def test_one_recorded_seed_gives_verdicts_that_are_marked_as_one_run(
 ) -> None:
     results = CHECKOUT / "docs" / "results" / "cpu-evening.json.gz"
     assert main(["report", "findings", "--profile", "cpu-evening", "--seeds", "1", "--from", str(results)]) == 0
-    folder = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
+    folder = own_checkout / "tables" / "built" / "cpu-evening-1seed-from-cpu-evening"
     assert {path.name for path in folder.iterdir()} == {"findings.csv", "findings.md", "findings.tex"}
     first, *others = csv.DictReader((folder / "findings.csv").read_text().splitlines())
     assert float(first["ours"]) == pytest.approx(-8.18)

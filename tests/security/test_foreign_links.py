@@ -66,7 +66,7 @@ def write_results() -> None:
         (REPORT, BUILT),
         (f"{REPORT} --pdf", f"{BUILT}/paper"),
         (f"{REPORT} --pdf", f"{BUILT}/paper/figures"),
-        ("run 5b --cell byol --seeds 1 --debug", "tables/built/laptop"),
+        ("run 5b --cell byol --debug", "tables/built/laptop"),
         ("smoke-test 5b --cell byol", "tables/built/laptop-smoke-test"),
         ("import byol_tiny_checkpoint.pkl --as theirs", "experiments"),
     ],

@@ -124,7 +124,7 @@ def test_a_profile_keeps_a_named_backbone() -> None:
     """Check that values at the paper's scale do not turn a backbone into the profile's ResNet."""
     write_python_encoder(Path("net.py"))
     Path("cell.yaml").write_text("cells: [{id: own, set: {model.encoder: net.py}}]")
-    declare(["run", "cell.yaml"])
+    declare(["run", "cell.yaml", "--name", "cell"])
     spec = expand_table("cell", "laptop").cell_seeds[0].encoder
     assert spec.architecture[0] == "Sequential"
 

@@ -14,6 +14,7 @@ from harness.config.expansion.expand import expand_table
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.labels import UNTRAINED_TITLE
 from harness.config.experiment.naming import complete_name
+from harness.config.experiment.reading import saved_names
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder, read_spec, write_spec
@@ -51,7 +52,8 @@ def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
         file.write("\nEDITED = True\n")
     assert subjects(name) == before
     declare([*SWEEP, *grid])
-    assert not {run_key(one) for one in subjects(name)} & {run_key(one) for one in before}
+    (edited,) = set(saved_names()) - {name}
+    assert not {run_key(one) for one in subjects(edited)} & {run_key(one) for one in before}
     assert (runs.run_folder(key) / "method.py").read_bytes() == original
     assert read_spec(runs, key) == before[0]
 
@@ -96,7 +98,7 @@ def test_plans_do_not_import_torch() -> None:
     assert done.stdout.splitlines()[-1] == "False"
 
 
-def test_methods_beside_each_other(tmp_path: Path) -> None:
+def test_methods_beside_each_other(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that custom methods and recipes become rows of one table, with the runs that each has alone.
 
     The value of the method's own setting applies to no other row.
@@ -117,7 +119,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert together == evaluation_keys("a") | evaluation_keys("b") | evaluation_keys("c")
     assert list(together) == ["mine", "byol", "vicreg"]
     assert main(["report", "together"]) == 0
-    lines = (tmp_path / "home" / "experiments" / "together" / "together.md").read_text().splitlines()
+    lines = capsys.readouterr().out.splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
     assert rows[2:] == ["mine", "BYOL", "VICReg", UNTRAINED_TITLE]
 

@@ -17,12 +17,13 @@ from harness.config.expansion.expand import expand_table
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SPLITS
 from harness.planning.plan import Plan
+from harness.reporting.formats.markdown import render_notes
 from harness.reporting.formats.text_table import _explain_absence
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.study.report import report_folder
+from harness.study.study import Study
 from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
 from tests.support.messages import mentions
@@ -71,7 +72,7 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     assert any(mentions(line, 3, 231, 228) for line in told.out.splitlines()), "finished, all and waiting runs"
     unprepared, pending = (Mock(status="pending", commands=commands) for commands in (["harness prepare"], []))
     assert (_explain_absence(unprepared) in told.out, _explain_absence(pending) in told.out) == (True, False)
-    notes = (report_folder("cifar10") / "supporting" / "table3.notes.md").read_text()
+    notes = render_notes(Study("3", profile="cifar10").report().tables["3"])
     (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --download`" in line]
     assert (pets.count(", Pets"), pets.count("DTD")) == (7, 0)
 
@@ -85,7 +86,7 @@ def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[s
 def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "table3", "--profile", "imagenet"]) == 0
     assert "`harness prepare imagenet --source FOLDER`" in capsys.readouterr().out
-    notes = (report_folder("imagenet") / "supporting" / "table3.notes.md").read_text()
+    notes = render_notes(Study("3", profile="imagenet").report().tables["3"])
     (line,) = [line for line in notes.splitlines() if "BYOL, DTD" in line]
     assert mentions(line, "harness prepare imagenet --source FOLDER", "harness prepare dtd --download")
 
@@ -213,7 +214,7 @@ def test_one_missing_dataset_holds_back_only_its_cells(
     told = capsys.readouterr()
     command = f"`harness prepare {absent} --download`"
     assert (told.err.count("harness prepare"), command in told.err, command in told.out) == (1, True, True)
-    assert Path("tables/built/imagenet/table3.md").exists()
+    assert mentions(told.out, "Table 3")
 
 
 def test_a_plan_names_the_missing_dataset(

@@ -32,7 +32,7 @@ from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 from tests.support.messages import mentions
-from tests.support.sweeps import find_file, without_hashes
+from tests.support.sweeps import find_file, saved_file, without_hashes
 from tests.support.tiers import soak_except
 
 # the number of cells that one encoder of BYOL has in each table
@@ -118,10 +118,10 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     key = finish(table, "imagenet", "custom.mine", scores)
     finish("1a", "imagenet", "byol", scores)
     options = ["--encoder", "mine", "--label", "Mine & co", "--encoder", "byol", "--label", "SimCLR"]
-    assert main(["report", "1a", *options, "--profile", "imagenet"]) == 0
+    assert main(["report", "1a", *options, "--profile", "imagenet", "--replace"]) == 0
     assert mentions(capfd.readouterr().out.split("**")[1], "1a", "Mine & co", "SimCLR (byol)"), "the title"
-    folder = report_folder("imagenet")
-    assert {path.name.partition(".")[0] for path in folder.rglob("*.*")} == {f"table{table}", "harness"}  # .bib
+    folder = saved_file(f"table{table}").parent
+    assert not report_folder("imagenet").exists()
     details = pd.read_csv(folder / "supporting" / f"table{table}.details.csv")
     rows = details.query("metric == 'linear.top1'").set_index("cell")
     assert rows["ours"].dropna().to_dict() == {"byol": 74.3, "custom.mine": 74.3}
@@ -130,7 +130,7 @@ def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
     assert rows["verdict"].dropna().index.tolist() == ["byol"]
     assert rows.loc[["simclr", "custom.byol"], "status"].tolist() == ["quoted", "pending"]
     assert r"Mine \& co" in (folder / f"table{table}.tex").read_text()
-    page = (folder / f"table{table}.html").read_text()
+    page = (folder / "index.html").read_text()
     assert f'data-cell="{table}:custom.mine"' in page
     assert key in page
     assert main(["explain", f"table{table}:custom.mine", "--profile", "imagenet", "--json"]) == 0
@@ -175,7 +175,8 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     legend = said.partition("|\n\n")[2].partition("\n\n")[0]
     assert legend.count("mine") == 1, "the legend says once that the encoder is imported"
     assert "harness prepare imagenet" not in said
-    rows = pd.read_csv(find_file(report_folder("imagenet") / "supporting", "table3-with-mine", "ours.csv"))
+    folder = saved_file(complete_name("3-with-mine")).parent
+    rows = pd.read_csv(find_file(folder / "supporting", "table3-with-mine", "ours.csv"))
     assert rows.query("Method == 'mine'").index.tolist() == [4, 10]
     assert rows["Caltech-101"][[0, 4]].tolist() == [94.2, 91.2], "BYOL's quoted number is in the same column"
 
@@ -208,7 +209,7 @@ def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: p
     assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
     said, warned = capfd.readouterr()
     depth, flat, mine = (line["run"] for line in json.loads(said))
-    assert mentions(without_hashes(depth), "depth", "table4b-with-flat-and-mine", "(mine)")
+    assert mentions(without_hashes(depth), "depth", "table4b-with-mine", "(mine)")
     assert mentions(without_hashes(flat), "linear", "table1a-with-flat-and-mine", "(flat)")
     assert mentions(without_hashes(mine), "linear", "table1a-with-flat-and-mine", "(mine)")
     dense, ablation = warned.splitlines()
@@ -226,8 +227,9 @@ def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture
     assert "--label" in capfd.readouterr().err
 
 
-def test_the_id_of_a_table_does_not_depend_on_the_order_of_its_encoders() -> None:
-    assert _add_row("1a", "mine", "byol") == _add_row("1a", "byol", "mine")
+def test_the_runs_of_a_table_do_not_depend_on_the_order_of_its_encoders() -> None:
+    first, second = (harness.Study("1a", encoder=order).plan() for order in (["mine", "byol"], ["byol", "mine"]))
+    assert first.plan.specs == second.plan.specs
 
 
 @pytest.mark.soak

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import errno
-import shutil
 from collections.abc import Callable
 from dataclasses import replace
-from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -24,7 +22,6 @@ from harness.tracking.code_version import SHARED_FILES, hash_files
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results_file import ResultsFile
 from tests.support.messages import mentions
-from tests.support.tiers import soak_except
 
 ASKED = ["1a", "--cell", "byol", "--profile", "imagenet"]
 TABLE = Path("tables/built/imagenet/table1a.md")
@@ -69,7 +66,8 @@ def test_a_report_keeps_the_table_and_points_to_its_results(
     difference: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["report", *ASKED]) == 0
-    assert "61.5" in TABLE.read_text()
+    (table,) = Path("tables/built").glob(f"*/{TABLE.name}")
+    assert "61.5" in table.read_text()
     assert mentions(capsys.readouterr().err, *difference)
 
 
@@ -82,30 +80,17 @@ def test_results_with_other_settings_are_named_before_any_cost(
     assert mentions(capsys.readouterr().err, *difference)
 
 
-@pytest.mark.parametrize(
-    ("name", "has_index"),
-    soak_except(
-        product(["table5b", "table5b:byol", "table5b:byol:0"], [True, False]),
-        ("table5b", True),
-        ("table5b:byol:0", False),
-    ),
-)
-def test_only_its_key_retires_or_deletes_a_pretraining_run(
-    name: str, has_index: bool, runs: RunsFolder, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(["run", "5b", "--cell", "byol", "--seeds", "1"]) == 0
+@pytest.mark.parametrize("name", ["table5b", "table5b:byol:0"])
+def test_only_its_key_retires_or_deletes_a_run(name: str, runs: RunsFolder) -> None:
+    assert main(["run", "5b", "--cell", "byol"]) == 0
     (byol,) = expand_table("5b", "laptop", seeds=1, cell="byol").cell_seeds
-    if not has_index:  # as in a results directory from an earlier version
-        shutil.rmtree("index")
-        name = name if ":" in name else "table5b:byol"
-    assert main(["clean", "--retire", name, "--reason", "a test"]) == 0
+    assert main(["clean", "--retire", name, "--reason", "a test"]) == 2
+    assert main(["clean", name, "--yes"]) == 2
+    assert [runs.read(key).state for key in byol.keys] == ["done", "done"]
+    assert main(["clean", "--retire", byol.evaluation_key, "--reason", "a test"]) == 0
     assert [runs.read(key).state for key in byol.keys] == ["done", "retired"]
-    capsys.readouterr()
-    assert main(["clean", name, "--yes"]) == 0
-    assert runs.keys() == [byol.encoder_key]
-    assert byol.encoder_key in capsys.readouterr().out
     assert main(["clean", byol.encoder_key[:8], "--yes"]) == 0
-    assert runs.keys() == []
+    assert runs.keys() == [byol.evaluation_key]
 
 
 def test_a_damaged_index_is_named_and_costs_no_result(capsys: pytest.CaptureFixture[str]) -> None:
@@ -120,11 +105,8 @@ def test_a_damaged_index_is_named_and_costs_no_result(capsys: pytest.CaptureFixt
 @pytest.mark.usefixtures("difference")
 def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
     assert main(["clean", "--yes"]) == 0
-    assert main(["clean", "1a", "--profile", "imagenet", "--yes"]) == 2, "it could be the beginning of a key"
-    assert main(["clean", "table1a", "--yes"]) == 2, "it has not been run at this profile"
+    assert main(["clean", "1a", "--yes"]) == 2, "it could be the beginning of a key"
     assert len(runs.keys()) == 2
-    assert main(["clean", "table1a", "--profile", "imagenet", "--yes"]) == 0
-    assert [record.kind for record in runs.read_all(runs.keys()).values()] == ["pretrain"]
 
 
 @pytest.mark.usefixtures("difference")
@@ -174,15 +156,14 @@ def test_redoing_says_its_cost_and_asks(
     assert runs.read_all(runs.keys()) == outdated_runs
 
 
-@pytest.mark.parametrize("name", soak_except(["table1a", "table1a:byol"], "table1a"))
 def test_retiring_can_be_undone_after_the_repetition_has_begun(
-    name: str, outdated_runs: dict[str, Record], runs: RunsFolder, hold_run: Callable[[str], Attempt]
+    outdated_runs: dict[str, Record], runs: RunsFolder, hold_run: Callable[[str], Attempt]
 ) -> None:
     (key,) = (key for key, record in outdated_runs.items() if record.kind == "pretrain")
     (runs.attempt_folder(key) / ENCODER_FILE).write_text("weights")
     assert main(["clean", "--retire", key, "--reason", "by mistake"]) == 0
     repetition = hold_run(key)
-    restore = ["clean", "--restore", name, "--profile", "imagenet"]
+    restore = ["clean", "--restore", "table1a"]
     assert main(restore) == 2
     repetition.release()
     assert main(restore) == 0

@@ -33,7 +33,7 @@ from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT
 from tests.support.messages import mentions, raises_naming
-from tests.support.sweeps import find_file, without_hashes
+from tests.support.sweeps import find_file, saved_file, without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray", "without_mlflow")
@@ -216,20 +216,20 @@ def test_the_column_and_its_figure_show_the_methods_results(
     for cell, top1 in (("custom.mine_4096", 60.0), ("custom.mine_256", 57.5)):
         (cell_seed,) = expand_table(table, "imagenet", seeds=1, cell=cell).cell_seeds
         read_site().runs.write(write_record(cell_seed.evaluation, "done", results={TOP1: top1}))
-    assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--seeds", "1"]) == 0
+    assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--replace"]) == 0
     lines = capfd.readouterr().out.splitlines()
     heading = next(line for line in lines if line.startswith("|"))
     assert heading.index("BYOL") < heading.index("SimCLR") < heading.index("Mine")
     assert heading.count("Mine") == 2, "top-1 and top-5, but no columns for published numbers"
     row = next(line for line in lines if line.startswith("| 256"))
     assert row.index("71.8") < row.index("64.3") < row.index("57.5")
-    folder = report_folder("imagenet")
+    folder = saved_file(f"table{table}").parent
     figure = find_file(folder, "figure3a-with-mine", "csv")
     points = pd.read_csv(figure).dropna(subset="y").set_index(["series", "of", "x"])["y"]
     assert points["Mine"].to_dict() == {("ours", 4096): 0.0, ("ours", 256): -2.5}
     assert points["BYOL", "paper", 256] == pytest.approx(71.8 - 72.5)
-    assert f"{figure.stem}.svg" in (folder / f"table{table}.html").read_text()
-    assert [path.name for path in folder.rglob("*.*") if "-with-mine-" not in path.name] == ["harness.bib"]
+    assert f"{figure.stem}.svg" in (folder / "index.html").read_text()
+    assert not report_folder("imagenet").exists()
     frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index(["metric", "cell"])
     assert frame["value"]["linear.top1"].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
 

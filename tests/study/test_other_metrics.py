@@ -26,6 +26,7 @@ from harness.specs.datasets import CUSTOM_SPLIT_PREFIX, dataset_facts
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import Metric
 from harness.study.report import Report
+from harness.study.stages import report_study
 from harness.study.study import Study
 from harness.tracking.records import Record
 from harness.training.distributed import Ranks
@@ -38,7 +39,6 @@ ERROR = Metric("error", "Error", "percent", 1, guesses=1, higher_is_better=False
 NMI = Metric("nmi", "NMI", "1", 3)
 RECIPE = "byol_r50_300ep"
 EVALUATION = "knn_imagenet"
-REPORT = Study.report
 UseMetric = Callable[[Metric], None]
 # the validation score, or else the state of the pretraining run, by learning rate
 Outcomes = dict[float, float | str]
@@ -139,7 +139,7 @@ def test_a_search_with_early_stopping_prefers_the_lowest_error(
     assert main(["search", RECIPE, "--evaluate", EVALUATION, *over, "--seeds", "1", "--name", "a"]) == 0
     assert list_test_scores("a", ERROR) == [24]
 
-    report = REPORT(Study("a"))
+    report = report_study(Study("a").resolved)
     table = report.tables["a"]
     ranked = [table.numbers[str(row["cell"]), f"{EVALUATION}.valid.error"].ours for row in table.rows]
     assert ranked[:4] == [12, 23, 31, None]
@@ -154,7 +154,7 @@ def test_the_best_error_so_far_falls(use_metric: UseMetric, outcomes: Outcomes, 
     outcomes |= {0.1: 31.0, 0.2: 12.0}
     over = {"optimizer.base_lr": [0.1, 0.2], "optimizer.momentum": [0.8, 0.9]}
     Study(RECIPE, evaluate=EVALUATION, over=over, name="a").run()
-    REPORT(Study("a"))
+    report_study(Study("a").resolved)
     trials, best_so_far = (list(line.get_ydata()) for line in drawn_figures[0].axes[0].lines[:2])
     assert best_so_far == [min(trials[: count + 1]) for count in range(4)]
 
@@ -169,7 +169,9 @@ def test_a_small_test_split_gives_an_interval_only_for_a_share_of_images(
     monkeypatch.setattr("harness.reporting.table.dataset_facts", lambda _: facts)
     study = Study(RECIPE, evaluate=EVALUATION, grid={"optimizer.base_lr": list(outcomes)}, test="all", name="a")
     study.run()
-    lines = [line for line in str(REPORT(study)).splitlines() if mentions(line, facts.test_images, "digits")]
+    lines = [
+        line for line in str(report_study(study.resolved)).splitlines() if mentions(line, facts.test_images, "digits")
+    ]
     assert len(lines) == len(named)
     assert all(map(mentions, lines, named))
 

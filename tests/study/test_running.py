@@ -70,7 +70,7 @@ def test_selected_cells_do_not_limit_the_report(
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert any(mentions(line, 2, "runs") for line in lines), "the number of finished runs"
-    with (tmp_path / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv").open() as file:
+    with (tmp_path / "tables" / "built" / "laptop-1seed" / "supporting" / "table5b.details.csv").open() as file:
         ours = {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}
     assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
     assert set(ours) >= set(declared_cell_ids("5b"))
@@ -153,7 +153,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 1
     record = tmp_path / "runs" / byol.evaluation_key / "record.json"
     assert any(mentions(line, 1, 2, "Stale file handle", record) for line in capsys.readouterr().err.splitlines())
-    with (tmp_path / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv").open() as file:
+    with (tmp_path / "tables" / "built" / "laptop-1seed" / "supporting" / "table5b.details.csv").open() as file:
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}["simclr"] == "80.0"
 
 
@@ -223,4 +223,4 @@ def test_warnings_appear_once_and_only_for_the_selected_cells(
     printed = "".join(capsys.readouterr())
     assert printed.count("--redo-changed") == 1
     assert ("BYOL + negatives" in printed) == ("pred_ema_beta1" in printed) == (not options)
-    assert "BYOL + negatives" in (tmp_path / "tables" / "built" / "laptop" / "table5b.tex").read_text()
+    assert "BYOL + negatives" in (tmp_path / "tables" / "built" / "laptop-2seeds" / "table5b.tex").read_text()

@@ -16,7 +16,9 @@ from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.launch.driver import make_run_context
 from harness.planning.site import read_site
+from harness.study.names import save_study
 from harness.study.slurm_job import open_job, write_job
+from harness.study.stages import plan_study
 from harness.tracking.mlflow.rows import describe_view
 from harness.tracking.records import Record, RunsFolder, snapshot_file
 from tests.support.messages import mentions, raises_naming
@@ -68,11 +70,11 @@ def test_the_option_changes_no_key_and_no_name() -> None:
 
 
 @pytest.mark.usefixtures("outside_checkout")
-def test_a_saved_experiment_and_a_job_pass_the_epochs_to_their_workers() -> None:
+def test_a_job_passes_the_epochs_to_its_workers() -> None:
     declare(["run", *TRAINING, "--snapshot-every", "2"])
     site = read_site()
-    with open_job(write_job(harness.Study("mine").resolved, site.home)) as job:
-        plan = harness.Study(job.request).plan().plan
+    with open_job(write_job(harness.Study("mine", snapshot_every=2).resolved, site.home)) as job:
+        plan = plan_study(job).plan
     assert make_run_context(plan, site).snapshot_epochs == {plan.runs[0].key: (2,)}
 
 
@@ -86,7 +88,7 @@ def test_an_interval_that_keeps_nothing_is_refused(
 
 
 def test_the_plan_counts_the_size_of_the_files(key: str, runs: RunsFolder) -> None:
-    other_seed = [*TRAINING, "--first-seed", "1"]
+    other_seed = [*TRAINING, "--first-seed", "1", "--replace"]
     without, with_two = (read_plan(*other_seed, "--snapshot-every", every)["disk"] for every in "01")
     written = sum(file.stat().st_size for file in runs.run_folder(key).rglob("epoch-*"))
     for name in ("kept_bytes", "peak_bytes"):
@@ -156,7 +158,7 @@ def test_snapshots_compete_in_a_table_of_the_paper(write_record: Callable[..., R
 @pytest.mark.usefixtures("key")
 def test_a_search_over_the_evaluation_tests_only_one_snapshot(write_record: Callable[..., Record]) -> None:
     study = harness.Study(encoder=["mine@1", "mine@2"], over={"evaluate.epochs": [1, 2]}, trials=2, name="epochs")
-    study.save(study.plan().plan)
+    save_study(study.resolved, print)
     (trials,) = study.resolved.table_specs
     finish(write_record, "epochs", dict.fromkeys(trials.cells, 50.0))
     first, second = expand_named("epochs.best").cells
@@ -191,6 +193,6 @@ def test_a_finished_run_without_snapshots_says_how_to_get_them(key: str, runs: R
         assert mentions(capsys.readouterr().err, *remedy)
 
     assert main(["clean", "--retire", key, "--reason", "no snapshots"]) == 0
-    run_here("mine")
+    run_here("mine", "--snapshot-every", "2")
     assert main(["export", "mine@2"]) == 0
     assert not mentions(capsys.readouterr().err, "--snapshot-every")

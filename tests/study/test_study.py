@@ -35,7 +35,7 @@ from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.datasets import forget_datasets
 from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
-from tests.support.sweeps import declare, find_file, finish, without_hashes
+from tests.support.sweeps import declare, finish, without_hashes
 from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("folder")
@@ -46,7 +46,7 @@ TARGETS = {
     "figure3a": "table16-epochs7",
     "simclr_r50_300ep": "simclr_r50_300ep-epochs7",
     "lab/recipe.yaml": "recipe-epochs7",
-    "lab/rates.yaml": "rates-epochs7",
+    "lab/rates.yaml": "recipe-epochs7-momentum",
     "saved": "saved",
 }
 COMMANDS = ("run", "plan", "smoke-test", "doctor", "status", "report")
@@ -85,7 +85,7 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
 )
 def test_every_command_takes_every_target(command: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that all commands plan the same changed runs, and that only `run` saves the experiment."""
-    declare(["run", "byol_r50_300ep", "--name", "saved"])
+    declare(["run", "byol_r50_300ep", "--set", "schedule.epochs=7", "--name", "saved"])
     expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
     outcome = SimpleNamespace(statuses={}, errors={}, gpus=ClusterGpus(0))
@@ -109,20 +109,20 @@ def test_every_command_takes_every_target(command: str, target: str, monkeypatch
 def test_every_target_takes_every_option(option: str, target: str) -> None:
     """Check that an option gives new runs, and that the table has a number for each of their cells."""
     declare(["run", "byol_r50_300ep", "--name", "saved"])
-    study = Study(target, **{option: OPTIONS[option]})
+    study = Study(target, replace=target == "saved", **{option: OPTIONS[option]})
     assert study.plan().plan.specs.keys() - Study(target).plan().plan.specs.keys()
     (table,) = study.report().tables.values()
     assert set(table.cells) >= pretrainings(study).keys()
 
 
 def test_a_changed_table_stands_beside_the_original_without_verdicts(write_record: Callable[..., Record]) -> None:
-    studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
+    studies = [Study("1a", profile="imagenet", set=changes, replace=True) for changes in ({}, {"schedule.epochs": 100})]
     for study in studies:
         for run in study.plan().todo:
             write_record(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
     original, changed = (table for study in studies for table in study.report().tables.values())
     assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
-    assert mentions(find_file(Path("tables/built/imagenet"), "table1a-epochs100", "md").read_text(), "epochs", 100)
+    assert mentions(render_markdown(changed), "epochs", 100)
     assert not mentions(Path("tables/built/imagenet/table1a.md").read_text(), 100)
 
 
@@ -138,7 +138,7 @@ def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
 
 def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     Path("copy.yaml").write_text("cells: [{id: a, set: {lr: 0.6, epochs: 150}}]")
-    study = Study("copy.yaml")
+    study = Study("copy.yaml", name="copy")
     for notes in (study.plan().notes, study.report().tables["copy"].layout.notes):
         assert any(mentions(note, "optimizer.base_lr", 0.6, 2.0, "schedule.epochs", 150, 20) for note in notes)
     assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="overridden").plan().notes[0]
@@ -167,8 +167,9 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
     shutil.rmtree("lab")
     assert render_details(Study("mine").report().tables["mine"]) == table
     export_results(Path("results.json"))
+    sources = "results.json", study.resolved.site.tracking_uri
     monkeypatch.setenv("HARNESS_HOME", "empty")
-    for source in ("results.json", study.resolved.site.tracking_uri):
+    for source in sources:
         assert render_details(Study("mine", source=source).report().tables["mine"]) == table
 
 
@@ -207,16 +208,15 @@ def test_the_table_is_written_before_the_last_seed(
     said: list[str] = []
     with pytest.raises(KeyboardInterrupt):
         Study("5b", seeds=3, say=said.append).run()
-    assert pd.read_csv("tables/built/laptop/supporting/table5b.details.csv")["seeds"].tolist() == [1] * (
-        9 + 8
-    )  # Top-1, spread
+    details = pd.read_csv("tables/built/laptop-3seeds/supporting/table5b.details.csv")
+    assert details["seeds"].tolist() == [1] * (9 + 8), "top-1 and output std"
     assert sum("50.0" in line for line in said) == 9
 
 
 def test_explain_hides_what_the_table_hides(
     write_record: Callable[..., Record], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    declare(["run", "lab/rates.yaml"])
+    declare(["run", "lab/rates.yaml", "--name", "rates"])
     finish(write_record, "rates", {"momentum0.5": 50.25, "momentum0.9": 60.25})
     assert [main(["explain", f"rates:momentum{value}"]) for value in (0.5, 0.9)] == [0, 0]
     said = capsys.readouterr().out
@@ -224,7 +224,9 @@ def test_explain_hides_what_the_table_hides(
 
 
 def test_a_file_adds_a_row_to_a_table_of_the_paper() -> None:
-    Path("more.yaml").write_text("extends: table5b\ncells:\n  - {id: slow, set: {objective.tau_base: 0.999}}\n")
+    Path("more.yaml").write_text(
+        "name: more\nextends: table5b\ncells:\n  - {id: slow, set: {objective.tau_base: 0.999}}\n"
+    )
     declare(["run", "more.yaml"])
     assert Study("more").plan().plan.specs.keys() > Study("5b").plan().plan.specs.keys()
     table = Study("more").report().tables["more"]

@@ -37,7 +37,7 @@ def read_plan(*words: str) -> Any:
 
 def read_table(name: str) -> pd.DataFrame:
     """Return the numbers in a saved experiment's table; the results directory is ./home."""
-    details = Path("home", "experiments", name, "laptop", "supporting", f"{name}.details.csv")
+    details = Path("home", "experiments", name, "supporting", f"{name}.details.csv")
     return pd.read_csv(details).dropna(subset="ours")
 
 

@@ -28,6 +28,7 @@ from harness.config.experiment.definition import (
     refuse_overridden_cells,
 )
 from harness.config.find_files import (
+    DEFAULT_PROFILE,
     EXPERIMENT_FILE,
     check_encoder_word,
     check_images_word,
@@ -140,11 +141,17 @@ def read_saved(name: str) -> Experiment | None:
         return None
     remember_datasets(read_saved_datasets(name))
     try:
-        experiment = replace(read_experiment(file), name=name)
-        return experiment.with_origin(was_saved=True, words={}, digest=hash_experiment(experiment))
+        experiment = as_saved(replace(read_experiment(file), name=name))
+        return experiment.with_origin(words={}, digest=hash_experiment(experiment))
     except ConfigError as error:
         remedy = f"correct that file, or repeat the command that created {name} with --replace"
         raise ConfigError(str(error), remedy) from None
+
+
+def as_saved(experiment: Experiment) -> Experiment:
+    """Mark an experiment as saved. It has one profile, even if the user has deleted that line of its file."""
+    profile = "" if experiment.values == "recipe" else experiment.profile or DEFAULT_PROFILE
+    return replace(experiment, profile=profile).with_origin(was_saved=True)
 
 
 def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:

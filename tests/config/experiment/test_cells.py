@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expansion.expand import declared_cell_ids, expand_table
+from harness.config.expansion.table_spec import EDITED
 from harness.config.experiment.cells import UNTRAINED_CELL, DeclaredCell, list_rows, vary_rows
 from harness.config.experiment.definition import Experiment, format_yaml, table_ids
 from harness.config.experiment.options import modify_experiment, parse_options
@@ -141,7 +142,7 @@ def test_a_cell_without_an_evaluation_shows_training_metrics(table: Write) -> No
     byol, supervised = table_spec.cell_seeds
     assert supervised.evaluation == supervised.encoder
     assert supervised.evaluation_key == supervised.encoder_key
-    assert supervised.at_paper_scale
+    assert [one.here for one in supervised.replaced] == [EDITED], "only the table's file is not the released one"
     assert [spec.kind for spec in table_spec.runs().values()] == ["pretrain", "pretrain", "linear"]
     assert list(table_spec.runs()) == [byol.encoder_key, supervised.encoder_key, byol.evaluation_key]
 

@@ -44,7 +44,7 @@ def list_keys(study: Study | ResolvedStudy) -> set[str]:
 
 
 def find_pretraining(command: str) -> PretrainSpec:
-    spec = select(command).resolved.table_specs[0].cell_seeds[0].pretraining
+    spec = select(command).table_specs[0].cell_seeds[0].pretraining
     assert spec is not None
     return spec
 

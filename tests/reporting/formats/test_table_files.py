@@ -192,27 +192,6 @@ def test_the_second_view_goes_with_the_published_numbers(table: Build, tmp_path:
     assert not list(tmp_path.rglob("*.ours.*"))
 
 
-def test_supporting_files_at_their_former_paths_are_removed(table: Build, tmp_path: Path) -> None:
-    endings = ("details.csv", "notes.md", "numbers.tex", "ours.csv", "ours.md", "ours.tex")
-    others = {"table5b.draft.tex", "table5a.numbers.tex"}
-    for name in ("harness.bib", *(f"table5b.{ending}" for ending in endings), *others):
-        (tmp_path / name).write_text("72.5")
-    write_table(table(), tmp_path)
-    left = {path.name for path in tmp_path.iterdir()}
-    assert left == {"table5b.csv", "table5b.md", "table5b.tex", "supporting", *others}
-
-
-def test_a_users_file_with_the_name_of_a_supporting_file_stays(table: Build, tmp_path: Path) -> None:
-    files = [tmp_path / "table5b.notes.md", tmp_path / "harness.bib"]
-    for file in files:
-        file.write_text("mine")
-    write_table(table(), tmp_path)
-    assert [file.read_text() for file in files] == ["mine", "mine"]
-
-
-# The details
-
-
 def _rows(table: Table) -> list[dict[str, str]]:
     return list(csv.DictReader(io.StringIO(render_details(table))))
 

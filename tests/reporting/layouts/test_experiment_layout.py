@@ -15,7 +15,8 @@ from harness.config.expansion.expand import expand_table
 from harness.config.experiment.labels import UNTRAINED_TITLE, title_settings
 from harness.config.experiment.reading import find_experiment, saved_names
 from harness.planning.plan import run_title
-from harness.reporting.formats.markdown import escape_markdown
+from harness.reporting.formats.latex import render_latex, render_number_macros
+from harness.reporting.formats.markdown import escape_markdown, render_markdown
 from harness.reporting.formats.text_table import MISSING_TEXT, legend_lines
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.table import Table
@@ -48,8 +49,7 @@ def build_only_table(study: Study) -> Table:
 
 def report_rows() -> tuple[str, list[list[str]]]:
     """Write the report of the sweep `mine`, and return the caption and the rows of its Markdown table."""
-    Study("mine").report()
-    caption, *lines = Path("experiments/mine/mine.md").read_text().splitlines()
+    caption, *lines = render_markdown(Study("mine").report().tables["mine"]).splitlines()
     rows = []
     for line in lines:
         if line.startswith("| "):
@@ -146,7 +146,7 @@ def test_several_evaluations_share_pretraining_runs_and_the_first_selects_the_wi
     knn = {"tau_base0.9.knn": 90.0, "tau_base0.99.knn": 80.0}
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, **knn})
     assert report_rows()[1][1:3] == [["0.9", "60.0", "", "90.0", ""], ["0.99", "70.0", "71.0", "80.0", "81.0"]]
-    declare(["sweep", "mine", "--test", "all"])
+    declare(["sweep", "mine", "--test", "all", "--replace"])
     assert report_rows()[1][:3] == [
         [title_setting("objective.tau_base"), "Linear", "kNN"],
         ["0.9", "61.0", "91.0"],
@@ -207,17 +207,19 @@ def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     keys = set(expand_table("mine", "laptop").runs())
     labels = ["objective.tau_base=Decay", "tau_base0.99=Ours = slow", "linear_imagenet.top1=Test", "untrained=Random"]
-    declare(["sweep", "mine", *(f"--label={label}" for label in labels), "--caption", "Slow targets help."])
+    declare(
+        ["sweep", "mine", *(f"--label={label}" for label in labels), "--caption", "Slow targets help.", "--replace"]
+    )
     declare(["sweep", "mine", *TAU])
     caption, rows = report_rows()
     assert caption.endswith("** Slow targets help.")
     assert mentions(Path("experiments/mine/supporting/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
     assert rows[0][1:] == ["Decay", VALIDATION_TITLE, "Test"]
     assert [row[0] for row in rows[1:]] == ["BYOL", "Ours = slow", "Random"]
-    declare(["sweep", "mine", "--label", "tau_base0.99="])
+    declare(["sweep", "mine", "--label", "tau_base0.99=", "--replace"])
     assert report_rows()[1][0][0] == "Decay"
     Path("mine.yaml").write_text(saved_file("mine").read_text().replace("Decay", "Rate"))
-    declare(["sweep", "mine.yaml"])
+    declare(["sweep", "mine.yaml", "--name", "mine", "--replace"])
     assert report_rows()[1][0][0] == "Rate"
     assert saved_names() == ["mine"]
     assert set(expand_table("mine", "laptop").runs()) == keys
@@ -225,27 +227,21 @@ def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn_figures")
-def test_a_report_keeps_its_labels_and_caption_but_not_its_test_option(write_record: Callable[..., Record]) -> None:
+def test_a_report_saves_its_labels_and_caption_only_with_replace(write_record: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU, "--label", "untrained=Random"])
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
-    assert main(["report", *SWEEP[1:], *TAU, "--label", "tau=Decay", "--caption", "Slow.", "--test", "all"]) == 0
+    command = ["report", *SWEEP[1:], *TAU, "--label", "tau=Decay", "--caption", "Slow."]
+    before = report_rows()
+    assert main([*command, "--test", "all"]) == 0
+    assert report_rows() == before
+    assert main([*command, "--replace"]) == 0
     caption, rows = report_rows()
     assert caption.endswith("** Slow.")
     assert [row[0] for row in rows] == ["Decay", "0.9", "0.99", "Random"]
     assert rows[1][-1] == ""
-    assert main(["report", "mine", "--label", "tau=", "--caption", ""]) == 0
+    assert main(["report", "mine", "--label", "tau=", "--caption", "", "--replace"]) == 0
     display = Study("mine").experiments[0].display
     assert (display.labels, display.caption) == ({"untrained": "Random"}, "")
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("drawn_figures")
-def test_a_report_with_more_seeds_saves_its_caption_but_not_its_seeds() -> None:
-    declare([*SWEEP, *TAU])
-    seeds = Study("mine").experiments[0].seeds
-    assert main(["report", "mine", "--seeds", "7", "--caption", "Kept."]) == 0
-    (saved,) = Study("mine").experiments
-    assert (saved.display.caption, saved.seeds) == ("Kept.", seeds)
 
 
 @pytest.mark.slow
@@ -253,12 +249,10 @@ def test_a_report_with_more_seeds_saves_its_caption_but_not_its_seeds() -> None:
 def test_a_report_saves_neither_other_runs_nor_the_text_of_a_file() -> None:
     declare([*SWEEP, *TAU])
     before = saved_file("mine").read_text()
-    assert main(["report", "mine", "--grid", "tau=0.5,0.6", "--caption", "Other runs."]) == 0
-    assert saved_file("mine").read_text() == before
-    Path("mine.yaml").write_text(before + "caption: Theirs.\nlabels: {untrained: Theirs}\n")
+    assert main(["report", "mine", "--grid", "tau=0.5,0.6", "--caption", "Other runs."]) == 2
+    Path("mine.yaml").write_text(before + "name: mine\ncaption: Theirs.\nlabels: {untrained: Theirs}\n")
     assert main(["report", "mine.yaml", "--label", "tau=Decay"]) == 0
-    display = Study("mine").experiments[0].display
-    assert (display.labels, display.caption) == ({"objective.tau_base": "Decay"}, "")
+    assert saved_file("mine").read_text() == before
 
 
 @pytest.mark.slow
@@ -273,7 +267,7 @@ def test_a_label_without_latex_is_plain_text_in_every_file(
     latex = "".join(path.read_text() for path in Path("experiments/mine").rglob("*.tex"))
     assert r"5\% \& a" in latex
     capsys.readouterr()
-    assert main(["plan", "mine", "--seeds", "2", "--runs"]) == 0
+    assert main(["plan", "mine", "--seeds", "2", "--runs", "--replace"]) == 0
     assert "[/x]" in capsys.readouterr().out
 
 
@@ -326,20 +320,19 @@ def test_untrusted_latex_stays_escaped(write_record: Callable[..., Record], orig
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     assert main(["export", "results", "--out", "theirs.json"]) == 0
     saved_file("mine").rename("mine.yaml")
-    target = ["mine", "--from", "theirs.json"] if origin == "results file" else ["mine.yaml"]
-    assert main(["report", *target, "--label", r"tau_base0.9=$\mu$"]) == 0
-    (table,) = Path("experiments").rglob("mine.tex")
-    latex = read_latex(str(table.parent))
-    assert all("passwd" in text and attack not in text for text in latex.values())
-    assert r"$\mu$" in latex["tex"]
+    target, source = ("mine", "theirs.json") if origin == "results file" else ("mine.yaml", None)
+    (table,) = Study(target, source=source, labels={"tau_base0.9": r"$\mu$"}).report().tables.values()
+    for text in (render_latex(table), render_number_macros(table)):
+        assert "passwd" in text
+        assert attack not in text
+    assert r"$\mu$" in render_latex(table)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("options", "environment"), [([], "table"), (["--wide"], "table*")])
 def test_a_table_takes_one_column_unless_it_is_said_to_be_wide(options: list[str], environment: str) -> None:
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={'long' * 20}", *options])
-    report_rows()
-    assert f"\\begin{{{environment}}}" in read_latex("experiments/mine")["tex"]
+    assert f"\\begin{{{environment}}}" in render_latex(Study("mine").report().tables["mine"])
 
 
 def test_a_wrong_label_is_refused_and_leaves_the_sweep_as_it_was(capsys: pytest.CaptureFixture[str]) -> None:

@@ -133,7 +133,7 @@ def test_rows_keep_their_ids_and_notes_whatever_a_report_shows(store: str) -> No
 def test_a_repeated_result_gets_a_new_row_beside_the_cleaned_one(store: str) -> None:
     first, _ = write_sweep().cell_seeds
     assert main(REPORT) == 0
-    assert main(["clean", f"rates:{first.cell}", "--yes"]) == 0
+    assert main(["clean", first.evaluation_key, "--yes"]) == 0
     assert list_shown_scores(store) == read_scores(store) == [20]
     repeat_evaluation(first, 98.2)
     assert main(REPORT) == 0
@@ -221,15 +221,13 @@ def test_the_newest_definition_is_read_whichever_folder_has_reported_last(
     assert str(own_checkout / "newer") in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("change", ["definition", "run", "run of version 0.4", "run of a paper's table"])
+@pytest.mark.parametrize("change", ["definition", "run", "run of a paper's table"])
 def test_copying_an_old_folder_does_not_make_it_the_newest(
     change: str, store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = "table5b" if change == "run of a paper's table" else "rates"
     site = read_site()
     write_sweep()
-    if change == "run of version 0.4":
-        (site.experiments / "rates" / "saved.json").unlink(missing_ok=True)
     first = next(one for one in harness.Study(name).resolved.table_specs[0].cell_seeds if one.pretraining)
     write_run(site.runs, first.encoder, updates=())
     write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 2.4})
