@@ -21,7 +21,7 @@ paper:
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix I.1, Table 21; means of three seeds
 doubts:
   - The result for λ = 1 is 5.5 in this table and in Table 19, but 0.3 in Table 5a and 3.2 ± 2.9 in Table 22.
-  - The paper prints 0.01 for λ = 0, which is rounded in this table. Chance level is 0.1.
+  - The paper prints 0.01 for λ = 0, although chance level is 0.1.
   - The results for λ = 2 and λ = 10 are 62.8 ± 1.5 and 66.6 in this table, but 60.8 ± 2.9 and 66.9 in Table 22.
   - According to the paper's text, a higher learning rate for the predictor gives 66.5, but the nearest results in this
     table are 66.6 and 66.3.

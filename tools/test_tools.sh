@@ -10,7 +10,7 @@ packages=()
 [ -n "${HARNESS_CHROMIUM:-}" ] || command -v chromium-headless-shell chromium chromium-browser google-chrome >/dev/null ||
   packages+=(chromium-headless-shell)
 # a minimal TeX has pdflatex, but not the packages that the tables need
-kpsewhich booktabs.sty >/dev/null 2>&1 || packages+=(texlive-latex-recommended)
+kpsewhich threeparttable.sty >/dev/null 2>&1 || packages+=(texlive-latex-extra)
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null || packages+=(postgresql)
 cc -E - <<<'#include <stdio.h>' >/dev/null 2>&1 || packages+=(gcc libc6-dev)
 command="apt-get update && apt-get install -y --no-install-recommends ${packages[*]:-}"

@@ -256,12 +256,12 @@ def render_findings_markdown(judgements: Sequence[Judgement], profile: str) -> s
 def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:
     """Return a float that is scaled to the text width, because wrapping it would overflow a narrow page."""
     lines = [
-        r"% Needs \usepackage{booktabs,graphicx,tabularx}.",
+        r"% Needs \usepackage{adjustbox,booktabs,tabularx}",
         r"\begin{table*}[tp]",
         rf"\caption{{{escape_latex(caption_findings(profile))}}}",
         r"\label{tab:findings}",
         r"\smallskip\footnotesize\setlength{\tabcolsep}{3pt}",
-        r"\resizebox{\linewidth}{!}{%",
+        r"\begin{adjustbox}{max width=\linewidth}",
         r"\begin{tabularx}{7.6in}{@{}>{\raggedright\hangindent=1em}Xllrrcc>{\raggedright\arraybackslash}p{1.2in}@{}}",
         r"\toprule",
         " & ".join(map(escape_latex, HEADINGS)) + r" \\",
@@ -270,5 +270,6 @@ def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:
     for judgement in judgements:
         texts = map(escape_latex, format_judgement(judgement))
         lines.append(" & ".join(texts) + r" \\")
-    lines += [r"\bottomrule", r"\end{tabularx}}", rf"\par\smallskip {escape_latex(LEGEND)}", r"\end{table*}"]
+    lines += [r"\bottomrule", r"\end{tabularx}", r"\end{adjustbox}"]
+    lines += [rf"\par\smallskip {escape_latex(LEGEND)}", r"\end{table*}"]
     return "\n".join(lines) + "\n"

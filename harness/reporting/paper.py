@@ -18,7 +18,8 @@ from harness.core.files import write_atomically
 from harness.core.paths import display_path
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.findings import Judgement, number_in_paper, render_findings_latex
-from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE, escape_latex, read_bibliography, render_latex
+from harness.reporting.formats.citations import name_cited_works, read_bibliography
+from harness.reporting.formats.latex import LATEX_PACKAGES, escape_latex, render_latex
 from harness.reporting.table import Table
 
 TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"
@@ -26,7 +27,7 @@ TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"
 SOURCE_SUFFIXES = (".tex", ".bib", ".pdf")
 GENERATED_FILES = ("paper.pdf", "paper.log", "findings.tex", "tables/*.tex", "figures/*.tex", "figures/*.pdf")
 PDFLATEX = ("pdflatex", "-no-shell-escape", "-interaction=nonstopmode", "-halt-on-error", "-file-line-error")
-DEBIAN_PACKAGE = "texlive-latex-recommended"
+DEBIAN_PACKAGE = "texlive-latex-extra"
 TIMEOUT_SECONDS = 600
 
 
@@ -50,7 +51,7 @@ class Paper:
 
 def write_sources(paper: Paper, folder: Path) -> Path:
     """Write the main LaTeX file and all files that it includes, and return its path."""
-    files = {BIBLIOGRAPHY_FILE: read_bibliography().encode()}
+    files = {"references.bib": read_bibliography().encode()}
     if paper.judgements:
         files["findings.tex"] = render_findings_latex(paper.judgements, paper.profile).encode()
 
@@ -68,13 +69,18 @@ def write_sources(paper: Paper, folder: Path) -> Path:
         files[f"figures/{figure.name}.pdf"] = contents["pdf"]
         floats.append(_input_float("figure", figure.figure, name, further_figures))
 
+    cited = ["grill2020"]  # BibTeX needs at least one citation
+    for key, work in name_cited_works().items():
+        if any(escape_latex(work).encode() in content for content in files.values()):
+            cited.append(key)
     main_text = LatexTemplate(TEMPLATE.read_text(encoding="utf-8")).substitute(
         columns="twocolumn" if paper.two_columns else "onecolumn",
+        packages=LATEX_PACKAGES,
         profile=escape_latex(paper.profile),
         origin=escape_latex(paper.origin),
         findings=r"\input{findings.tex}" if paper.judgements else "",
         floats="\n".join(floats),
-        bibliography=Path(BIBLIOGRAPHY_FILE).stem,
+        cited=",".join(dict.fromkeys(cited)),
     )
     files["paper.tex"] = main_text.encode()
 

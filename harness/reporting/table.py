@@ -76,6 +76,7 @@ class Table:
         untrained_probes: the cells that probe an untrained encoder.
         scale_note: how data, epochs or other settings differ from the paper's; empty if they do not.
         datasets: the paper's dataset and ours, for each cell of a paper's table that is evaluated on other data.
+        scored_on: the dataset on which each of our cells is evaluated.
         used_values: the settings that our runs used instead of those in the row's labels, by cell and column.
         varied_settings: the settings in which the runs of the cells differ, with their values by cell.
         replaced: for each cell, the settings that the profile changed and that the notes must mention.
@@ -104,6 +105,7 @@ class Table:
     untrained_probes: frozenset[str] = frozenset()
     scale_note: str = ""
     datasets: Mapping[str, ReplacedSetting] = field(default_factory=dict)
+    scored_on: Mapping[str, str] = field(default_factory=dict)
     used_values: Mapping[tuple[str, str], Any] = field(default_factory=dict)
     varied_settings: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     replaced: Mapping[str, tuple[ReplacedSetting, ...]] = field(default_factory=dict)
@@ -181,6 +183,9 @@ class Table:
         if self.layout.shows_paper:
             return f"{subject}. Our runs: {facts}."
         return f"{subject}. {facts[0].upper()}{facts[1:]}."
+
+    def __repr__(self) -> str:
+        return f"<{self.layout.title} at the {self.profile} profile, with {len(self.cells)} cells>"
 
     def quotes(self, number: CellNumber) -> bool:
         """Return whether a published number is shown in one of our columns."""
@@ -421,6 +426,7 @@ def _add_settings(table: Table, table_spec: TableSpec) -> Table:
         untrained_probes=frozenset(one.cell for one in untrained if one.evaluation.has_untrained_baseline),
         scale_note=scale_note,
         datasets=datasets,
+        scored_on={one.cell: one.evaluation.data.dataset for one in cell_seeds},
         used_values=_find_used_values(table.layout, cell_seeds),
         varied_settings=_find_varied_settings(table_spec),
         replaced=notable_replacements_by_method(cell_seeds, table_spec.custom_cells),

@@ -19,8 +19,7 @@ from matplotlib.mathtext import MathTextParser
 from harness.core.files import write_atomically
 from harness.core.formulas import FORMULA, SCRIPT_SIGNS, Piece, split_scripts
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
-from harness.reporting.formats.latex import cite_source, escape_latex, render_float_notes, restore_raw_latex
-from harness.reporting.formats.table_files import write_bibliography
+from harness.reporting.formats.latex import LATEX_PACKAGES, escape_latex, render_float_notes, restore_raw_latex
 
 MAX_MAGNIFICATION = 1.15  # where a line has room for it, text that is drawn in 7 pt is printed in 8 pt
 # The style starts from `default`, so that the user's matplotlibrc has no effect.
@@ -176,29 +175,28 @@ def render_float(drawing: Drawing) -> str:
     width_in = drawing.picture.get_figwidth()
     kind = "figure*" if width_in > COLUMN_WIDTH_IN else "figure"
     widest = f"{MAX_MAGNIFICATION * width_in:.2f}in"
-    notes = [escape_latex(note) for note in drawing.notes]
+    notes = list(drawing.notes)
     if drawing.source:
-        notes.append(cite_source(drawing.source))
+        notes.append(f"Published numbers: {drawing.source}.")
     lines = [
-        r"% A float for one or two columns; \input it where it belongs. It needs \usepackage{graphicx,amssymb}.",
+        rf"% Needs \usepackage{{{LATEX_PACKAGES}}}",
         rf"\begin{{{kind}}}[tbp]\centering",
         r"\edef\harnessfolder{\ifdefined\CurrentFilePath\ifx\CurrentFilePath\empty\else\CurrentFilePath/\fi\fi}%",
         rf"\includegraphics[width=\ifdim\linewidth>{widest} {widest}\else\linewidth\fi]"
         rf"{{\harnessfolder {drawing.name}.pdf}}",
         rf"\caption{{{escape_latex(drawing.caption)}}}\label{{fig:{drawing.figure}}}",
-        *render_float_notes(notes, r"\linewidth"),
+        r"\smallskip\footnotesize",
+        *render_float_notes(notes),
         rf"\end{{{kind}}}",
     ]
     return restore_raw_latex("\n".join(lines) + "\n", drawing.raw_latex)
 
 
 def write_drawing(drawing: Drawing, folder: Path) -> FigureFile:
-    """Write the files of a figure, and the bibliography that it cites."""
+    """Write the files of a figure."""
     files = {folder / f"{drawing.name}.{suffix}": content for suffix, content in render_drawing(drawing).items()}
     for path, content in files.items():
         write_atomically(path, content)
-    if drawing.source:
-        write_bibliography(folder)
     return FigureFile(figure=drawing.figure, caption=drawing.caption, notes=drawing.notes, paths=tuple(files))
 
 

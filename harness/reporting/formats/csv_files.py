@@ -1,96 +1,125 @@
-"""Render a table as CSV, and its per-seed details as a second CSV file."""
+"""Render a table and its details as CSV. The columns depend neither on the profile nor on the results."""
 
 from __future__ import annotations
 
 import csv
 import io
+import json
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from harness.config.experiment.cells import is_before_training
+from harness.config.settings.names import shorten_name
 from harness.core.text import escape_controls
-from harness.reporting.formats.text_table import QUOTED_SIGN, Column, Side, format_our_signs, list_columns
 from harness.reporting.frame import MARK_COLUMNS
-from harness.reporting.statistics import CellNumber, Difference
+from harness.reporting.layouts.table_layout import NO_GROUP, TableLayout, cells_by_group
+from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
 from harness.specs.metric_names import shown_name
 
 Fields = dict[str, object]
 
+CELL_COLUMNS = ("seeds", "status", "collapsed", "diverged", "evaluated_on", "profile")
+NUMBER_ENDINGS = ("", "_half_range", "_std", "_paper", "_paper_half_range")
+DIFFERENCE_ENDINGS = ("_difference", "_difference_low", "_difference_high", "_paper_difference")
 DETAIL_COLUMNS = (
     *("table", "cell", "name", "metric", "ours", "ours_half_range", "ours_std", "seeds", "status"),
     *("paper", "paper_half_range", "paper_uncertain", "delta", "delta_low", "delta_high", "verdict"),
     *("baseline", "difference", "difference_low", "difference_high", "paper_difference", "difference_verdict"),
     *MARK_COLUMNS,
-    *("changed_code", "equal_to", "run_keys"),
+    *("changed_code", "equal_to", "run_keys", "by_seed", "settings"),
 )
 _FORMULA_STARTS = ("=", "+", "-", "@")
 
 
 def render_csv(table: Table) -> str:
-    """Return the table as CSV. The ± values, intervals and marks get separate columns, so numbers need no parsing."""
-    labels, numbers = list_columns(table)
-    columns = []
-    for column in labels:
-        columns += _spread_fields(column, _split_labels(column))
-    for column in numbers:
-        fields = [_split_number(table, entry.number, column.side) if entry.number else {} for entry in column.entries]
-        columns += _spread_fields(column, fields)
-    return join_rows(zip(*columns, strict=True))
+    """Return one row for each cell, with its labels and its unrounded numbers."""
+    layout = table.layout
+    metrics = _name_metrics(layout)
+    endings = NUMBER_ENDINGS + (DIFFERENCE_ENDINGS if table.shows_differences else ())
+    scores = [name for metric, name in metrics.items() if not layout.is_diagnostic(metric)]
+    last = [name + ending for name in scores for ending in endings]
+    last += ["output_std"] if layout.shows_collapse else []
+    last += ["baseline", "paired"] if table.shows_differences else []
+    last += CELL_COLUMNS
+    first = ["cell", "name", "group"] if layout.groups else ["cell", "name"]
+    labels = _name_labels(layout, taken=[*first, *last])
+    columns = list(dict.fromkeys([*first, *labels.values(), *(f"{one}_ours" for one in layout.settings), *last]))
+
+    names = layout.cell_names()
+    numeric = {one for one in labels if any(isinstance(row.get(one), int | float) for row in layout.rows)}
+    rows: list[Sequence[object]] = [columns]
+    for row in table.rows:
+        for group, cell in cells_by_group(row).items():
+            if cell not in table.cells:
+                continue
+            fields: Fields = {"cell": cell, "name": names[cell], "group": layout.group_title(group)}
+            for label, name in labels.items():
+                if not (label in numeric and is_before_training(cell)):  # its label is a word
+                    fields[name] = row.get(label)
+            if cell in table.scored_on:
+                fields |= {f"{one}_ours": table.used_values.get((cell, one), row.get(one)) for one in layout.settings}
+            places = [(cell, metric) for metric in layout.group_metrics(group)]
+            fields |= _list_numbers(table, [table.numbers[place] for place in places if place in table.numbers], metrics)
+            rows.append([fields.get(column) for column in columns])
+    return join_rows(rows)
 
 
-def _spread_fields(column: Column, rows: Sequence[Fields]) -> list[list[object]]:
-    """Return one CSV column (heading and values) per field. The unnamed field holds the main value."""
-    columns = []
-    for name in ("", "±", "low", "high", "signs", "text"):
-        values = [fields.get(name) for fields in rows]
-        if not name or any(value not in (None, "") for value in values):
-            columns.append([f"{column.title} {name}".strip(), *values])
-    return columns
+def _name_metrics(layout: TableLayout) -> dict[str, str]:
+    """Return a column name such as `valid_top1` for each metric; with its evaluation, if a cell needs the name twice."""
+    short = {one.metric: shown_name(one.metric).partition(".")[2] for one in layout.number_columns()}
+    ambiguous = set()
+    for group in layout.groups or [NO_GROUP]:
+        counts = Counter(short[metric] for metric in layout.group_metrics(group))
+        ambiguous |= {name for name, count in counts.items() if count > 1}
+    ambiguous |= {"cell", "name", "group", "baseline", "paired", *CELL_COLUMNS}  # custom metrics can have any name
+    names = {metric: shown_name(metric) if name in ambiguous else name for metric, name in short.items()}
+    return {metric: name.replace(".", "_") for metric, name in names.items()}
 
 
-def _split_labels(column: Column) -> list[Fields]:
-    """Keep words, such as `Untrained encoder`, out of a column of numbers."""
-    labels = [entry.label for entry in column.entries]
-    has_numbers = any(isinstance(label, int | float) for label in labels)
-    return [{"text" if has_numbers and isinstance(label, str) else "": label} for label in labels]
+def _name_labels(layout: TableLayout, taken: Sequence[str]) -> dict[str, str]:
+    """Return a column name for each label. A swept setting has its short name, unless that would be ambiguous."""
+    short = {label: shorten_name(label) if "." in label else label for label in layout.columns}
+    uses = Counter([*short.values(), *taken])
+    return {label: name if uses[name] == 1 else label for label, name in short.items()}
 
 
-def _split_number(table: Table, number: CellNumber, side: Side) -> Fields:
-    if side.endswith(" difference"):
-        return _split_difference(table.differences.get((number.cell, number.metric)), side)
-    if side == "paper":
-        return _split_published(number)
-    if table.quotes(number):
-        return _split_published(number) | {"signs": QUOTED_SIGN}
-    if table.layout.is_diagnostic(number.metric):
-        return {"": number.ours}
-    return {"": number.ours, "±": number.plus_minus, "signs": format_our_signs(number)}
+def _list_numbers(table: Table, numbers: Sequence[CellNumber], metrics: dict[str, str]) -> Fields:
+    """Return the fields for the numbers of one cell. `seeds` and `status` describe the number with the fewest seeds."""
+    fields: Fields = {}
+    for number in numbers:
+        name = metrics[number.metric]
+        paper = (number.paper.mean, number.paper.half_range) if number.paper else (None, None)
+        values = dict(zip(NUMBER_ENDINGS, (number.ours, number.half_range, number.std, *paper), strict=True))
+        if difference := table.differences.get((number.cell, number.metric)):
+            amounts = (difference.ours, *(difference.interval or (None, None)), difference.paper)
+            values |= zip(DIFFERENCE_ENDINGS, amounts, strict=True)
+            fields |= {"baseline": difference.baseline.cell, "paired": difference.is_paired}
+        fields |= {name + ending: value for ending, value in values.items()}
 
-
-def _split_difference(difference: Difference | None, side: Side) -> Fields:
-    if difference and side == "paper difference":
-        return {"": difference.paper}
-    if difference is None or difference.ours is None:
-        return {}
-    low, high = difference.interval or (None, None)
-    return {"": difference.ours, "low": low, "high": high, "signs": "" if difference.is_paired else "(unpaired)"}
-
-
-def _split_published(number: CellNumber) -> Fields:
-    return {"": number.paper.mean, "±": number.paper.half_range} if number.paper else {}
+    scores = [one for one in numbers if one.status != "quoted" and not table.layout.is_diagnostic(one.metric)]
+    weakest = min(scores or numbers, key=lambda number: number.seeds)
+    return fields | {
+        "seeds": weakest.seeds,
+        "status": weakest.status,
+        "collapsed": max(number.collapsed for number in numbers),
+        "diverged": max(number.diverged for number in numbers),
+        "evaluated_on": table.scored_on.get(weakest.cell),
+        "profile": table.profile,
+    }
 
 
 def render_details(table: Table) -> str:
-    """Return one row per number, including the per-seed values and the settings that vary between cells."""
+    """Return one row per number. The values by seed and the settings that vary between cells are JSON objects."""
     names = table.layout.cell_names()
-    seeds = sorted({seed for number in table.numbers.values() for seed in number.values})
-    settings = table.varied_settings
-    rows: list[Sequence[object]] = [[*DETAIL_COLUMNS, *(f"seed_{seed}" for seed in seeds), *settings]]
-    for number in table.numbers.values():
-        fields = _list_details(table, number) | {"name": names[number.cell]}
-        row = [fields.get(column) for column in DETAIL_COLUMNS]
-        row += [number.values.get(seed) for seed in seeds]
-        row += [values.get(number.cell) for values in settings.values()]
-        rows.append(row)
+    rows: list[Sequence[object]] = [DETAIL_COLUMNS]
+    for (cell, _), number in table.numbers.items():
+        settings = {name: values[cell] for name, values in table.varied_settings.items() if cell in values}
+        fields = _list_details(table, number)
+        fields["name"] = names[cell]
+        fields["by_seed"] = json.dumps({seed: _format_field(value) for seed, value in number.values.items()})
+        fields["settings"] = json.dumps(settings, ensure_ascii=False)
+        rows.append([fields.get(column) for column in DETAIL_COLUMNS])
     return join_rows(rows)
 
 

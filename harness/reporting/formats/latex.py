@@ -1,4 +1,4 @@
-"""Render a table as an editable booktabs float, and its numbers as macros for use in running text."""
+"""Render a table as a plain booktabs float, and its numbers as macros for use in running text."""
 
 from __future__ import annotations
 
@@ -12,10 +12,9 @@ from itertools import groupby
 from pathlib import Path
 
 from harness.config.experiment.labels import is_latex
-from harness.core.errors import ConfigError
 from harness.core.formulas import PLAIN_SUBSCRIPT, SYMBOLS
-from harness.core.paths import definitions_root
 from harness.core.text import escape_controls
+from harness.reporting.formats.citations import cite_sources
 from harness.reporting.formats.text_table import (
     MISSING_TEXT,
     POWER_OF_TEN,
@@ -33,12 +32,8 @@ from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
 from harness.specs.metric_names import shown_name
 
-LATEX_PACKAGES = "booktabs,amssymb,graphicx"
-BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy for the tables; a paper often has its own references.bib
-CITE_MACROS = Path(__file__).parents[1] / "templates" / "cite.tex"
+LATEX_PACKAGES = "adjustbox,amssymb,booktabs,threeparttable"
 NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
-KEY_PREFIX = "harness:"
-NO_NOTES = "\\harnessnonotes"  # an author defines this macro to leave out the notes below tables and figures
 PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows is split
 HEADING_LINE = 11  # characters; a longer heading is broken into lines, unless its column is as wide
 
@@ -49,26 +44,25 @@ def render_latex(table: Table) -> str:
     length = len(labels[0].entries)
     label = f"tab:{table.layout.table}-ours" if table.in_papers_shape else f"tab:{table.layout.table}"
     environment = "table*" if table.shape.wide else "table"
-    lines = [
-        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox only shrinks tables that are wider than the text.",
-        "\\ifdefined\\harnesstable\\else\\newsavebox{\\harnesstable}\\fi%",
-    ]
+    lines = [f"% Needs \\usepackage{{{LATEX_PACKAGES}}}"]
     for first in range(0, length, PAGE_ROWS):
         lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
         if first == 0:
             lines += [f"  \\caption{{{escape_latex(table.caption)}}}", f"  \\label{{{label}}}"]
         else:
             lines.append(f"  Table~\\ref{{{label}}}, continued.\\par")
-        lines.append("  \\footnotesize\\setlength{\\tabcolsep}{4pt}\\smallskip")
-        lines.append(
-            "  \\sbox{\\harnesstable}{\\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%"
-        )
-        lines += [f"  {line}" for line in _render_tabular(_cut_page(labels, first), _cut_page(numbers, first))]
-        lines[-1] += "}}"
-        lines.append("  \\usebox{\\harnesstable}\\par")
+        lines += [
+            "  \\smallskip",
+            "  \\footnotesize",
+            "  \\setlength{\\tabcolsep}{4pt}",
+            "  \\begin{adjustbox}{max width=\\linewidth}",
+            "  \\begin{threeparttable}",
+        ]
+        body = _render_tabular(_cut_page(labels, first), _cut_page(numbers, first))
         if first + PAGE_ROWS >= length:
-            lines += [f"  {line}" for line in _render_legend(table)]
-        lines.append(f"\\end{{{environment}}}%")
+            body += render_float_notes([*legend_lines(table), *cite_sources(table.layout)])
+        lines += [f"    {line}" for line in body]
+        lines += ["  \\end{threeparttable}", "  \\end{adjustbox}", f"\\end{{{environment}}}"]
     return restore_raw_latex("\n".join(lines) + "\n", table.layout.raw_latex)
 
 
@@ -90,15 +84,17 @@ def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list
     columns = [*labels[1:], *numbers] if has_titles else [*labels, *numbers]
 
     alignments = [_choose_alignment(column) for column in columns]
+    headings = list(map(_wrap_heading, columns))
+    height = max(map(len, headings))
     sources = []
-    for column, alignment in zip(columns, alignments, strict=True):
-        cells = [_render_heading(column, alignment), *_render_cells(column, alignment)]
+    for column, heading, alignment in zip(columns, headings, alignments, strict=True):
+        cells = [""] * (height - len(heading)) + [*map(escape_latex, heading), *_render_cells(column, alignment)]
         width = max(map(len, cells))
         sources.append([cell.ljust(width) for cell in cells])
-    heading, *rows = [" & ".join(cells) + " \\\\" for cells in zip(*sources, strict=True)]
+    rows = [" & ".join(cells) + " \\\\" for cells in zip(*sources, strict=True)]
 
-    lines = ["\\toprule", *_render_upper_headings(columns), heading, "\\midrule"]
-    for place, row in enumerate(rows):
+    lines = ["\\toprule", *_render_upper_headings(columns), *rows[:height], "\\midrule"]
+    for place, row in enumerate(rows[height:]):
         if has_groups and not first[place].repeated:
             if place > 0:
                 lines.append("\\midrule")
@@ -141,15 +137,6 @@ def _wrap_heading(column: Column) -> list[str]:
     return textwrap.wrap(column.headings[-1], width, break_long_words=False, break_on_hyphens=False)
 
 
-def _render_heading(column: Column, alignment: str) -> str:
-    lines = [escape_latex(line) for line in _wrap_heading(column)]
-    stacked = "\\\\".join(lines)
-    if len(lines) < 2:
-        return stacked
-    # \shortstack would space the lines by their letters, so that neighbouring headings would not line up
-    return f"\\begin{{tabular}}[b]{{@{{}}{alignment}@{{}}}}{stacked}\\end{{tabular}}"
-
-
 def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
     """Return the upper header rows, in which adjacent columns share a common heading."""
     lines = []
@@ -169,31 +156,13 @@ def _render_upper_headings(columns: Sequence[Column]) -> list[str]:
     return lines
 
 
-def _render_legend(table: Table) -> list[str]:
-    layout = table.layout
-    # no line break between a symbol and its meaning
-    notes = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(line)) for line in legend_lines(table)]
-    if layout.source:
-        notes.append(cite_source(layout.source))
-    if layout.citations:
-        cited = [escape_latex(label) + cite_works(keys, layout.title) for label, keys in layout.citations.items()]
-        notes.append(f"Sources: {'; '.join(cited)}.")
-    return render_float_notes(notes, "\\wd\\harnesstable")
-
-
-def render_float_notes(notes: Sequence[str], width: str) -> list[str]:
-    """Return the lines that set notes, which are in LaTeX, flush left below a table or figure, one per line."""
+def render_float_notes(notes: Sequence[str]) -> list[str]:
+    """Return the lines that set notes flush left below a table or figure, one per line."""
     if not notes:
         return []
-    has_citations = any("\\harnesscite" in note for note in notes)
-    return [
-        *(CITE_MACROS.read_text(encoding="ascii").splitlines() if has_citations else ()),
-        f"% To leave out the notes, write \\def{NO_NOTES}{{}} in your paper.",
-        f"\\ifdefined{NO_NOTES}\\else\\smallskip",
-        f"\\begin{{minipage}}{{{width}}}\\footnotesize\\raggedright\\leftskip=1em \\parindent=-1em",
-        *(f"  {note}\\par" for note in notes),
-        "\\end{minipage}\\fi",
-    ]
+    # no line break between a symbol and its meaning
+    items = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(note)) for note in notes]
+    return ["\\begin{tablenotes}[flushleft]", *(f"  \\item {item}" for item in items), "\\end{tablenotes}"]
 
 
 def render_number_macros(table: Table) -> str:
@@ -259,58 +228,6 @@ def _describe_marks(number: CellNumber) -> str:
     if number.lacks_seeds:
         meanings.insert(0, f"mean of only {number.seeds} of {number.seeds_required} seeds")
     return "; ".join(meanings)
-
-
-# Citations
-
-_SOURCE = re.compile(r"(\w+) et al\. (\d{4}) \((?:arXiv [^)]*|([^)]*))\), ([^;]+)")
-_ENTRY = re.compile(r"^@\w+\{([^,]+),\s+author = \{(.+)\},$(?s:.*?)year = \{(\d+)\}", re.MULTILINE)
-
-
-def read_bibliography() -> str:
-    """Return the text of tables/references.bib."""
-    path = definitions_root() / "tables" / "references.bib"
-    try:
-        return path.read_text(encoding="utf-8")
-    except OSError as error:
-        raise ConfigError(f"{path} cannot be read ({error.strerror})", "restore it from the repository") from None
-
-
-def name_cited_works() -> dict[str, str]:
-    """Return authors and year of each work, such as `Grill et al. 2020`, by its key without the prefix."""
-    names = {}
-    for key, authors, year in _ENTRY.findall(read_bibliography()):
-        surnames = [author.partition(",")[0] for author in authors.split(" and ")]
-        short = f"{surnames[0]} et al." if len(surnames) > 2 else " and ".join(surnames)
-        names[key.removeprefix(KEY_PREFIX)] = f"{short} {year}"
-    return names
-
-
-def join_keys(keys: Sequence[str]) -> str:
-    return ",".join(KEY_PREFIX + key for key in keys)
-
-
-def cite_works(keys: Sequence[str], citing: str) -> str:
-    """Return a citation that needs `CITE_MACROS`; raise ConfigError, which names `citing`, for an unknown key."""
-    works = name_cited_works()
-    if unknown := [key for key in keys if key not in works]:
-        remedy = f"add an entry {KEY_PREFIX}{unknown[0]} to tables/references.bib"
-        raise ConfigError(f"{citing} cites '{unknown[0]}', which is not in references.bib", remedy)
-    names = escape_latex("; ".join(works[key] for key in keys)).replace("al. ", "al.\\ ")
-    return f"\\harnesscite{{{join_keys(keys)}}}{{{names}}}"
-
-
-def cite_source(source: str) -> str:
-    """Return the sentence in LaTeX that says where the published numbers are from, with known works as citations."""
-
-    def cite_work(work: re.Match[str]) -> str:
-        author, year, version, place = work.groups()
-        key = author.lower() + year
-        if key not in name_cited_works():
-            return work[0]
-        return ", ".join(filter(None, (version, place))) + cite_works([key], source)
-
-    return f"Published numbers: {_SOURCE.sub(cite_work, escape_latex(source))}."
 
 
 # Text

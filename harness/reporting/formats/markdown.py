@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from harness.core.formulas import split_scripts, to_plain_text
 from harness.core.text import escape_controls
-from harness.reporting.formats.latex import name_cited_works
+from harness.reporting.formats.citations import cite_sources
 from harness.reporting.formats.notes import note_sections
 from harness.reporting.formats.text_table import Column, legend_lines, list_columns, split_at_point
 from harness.reporting.table import Table
@@ -36,23 +36,12 @@ def _render_table(table: Table, write: Write) -> str:
     columns += [pad_column(write(column.title), _align_points(column, write)) for column in numbers]
 
     paragraphs = [f"**{write(table.layout.title)}.** {write(table.caption)}", join_columns(columns)]
-    if legend := [*legend_lines(table), *_cite_quoted_numbers(table)]:
+    legend = legend_lines(table)
+    if table.in_papers_shape:  # the side-by-side view has its source in the notes
+        legend += cite_sources(table.layout)
+    if legend:
         paragraphs.append("  \n".join(map(write, legend)))
     return "\n\n".join(paragraphs) + "\n"
-
-
-def _cite_quoted_numbers(table: Table) -> Iterator[str]:
-    """Yield the sources of numbers quoted in our columns. The side-by-side view has its source in the notes."""
-    layout = table.layout
-    if not (table.in_papers_shape and layout.source):
-        return
-    yield f"Published numbers: {layout.source}."
-    works = name_cited_works()
-    cited = []
-    for label, keys in layout.citations.items():
-        cited.append(f"{label} ({'; '.join(works[key] for key in keys)})")
-    if cited:
-        yield f"Sources: {', '.join(cited)}."
 
 
 def join_columns(columns: Iterable[list[str]]) -> str:

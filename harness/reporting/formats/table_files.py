@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.core.files import write_atomically
 from harness.reporting.formats.csv_files import render_csv, render_details
-from harness.reporting.formats.latex import BIBLIOGRAPHY_FILE, read_bibliography, render_latex, render_number_macros
+from harness.reporting.formats.latex import render_latex, render_number_macros
 from harness.reporting.formats.markdown import render_markdown, render_notes
 from harness.reporting.table import Table, take_papers_shape
 
@@ -16,7 +16,8 @@ NOTES_SUFFIX = "notes.md"
 DETAILS_SUFFIX = "details.csv"
 FORMATS: dict[str, Callable[[Table], str]] = {"csv": render_csv, "md": render_markdown, "tex": render_latex}
 RENDERERS = {**FORMATS, NOTES_SUFFIX: render_notes, "numbers.tex": render_number_macros, DETAILS_SUFFIX: render_details}
-SUFFIXES = (*(f"ours.{suffix}" for suffix in FORMATS), *RENDERERS)
+IN_PAPERS_SHAPE = {"ours.md": render_markdown, "ours.tex": render_latex}
+SUFFIXES = (*IN_PAPERS_SHAPE, *RENDERERS)
 
 
 def locate_file(folder: Path, name: str, suffix: str) -> Path:
@@ -31,28 +32,19 @@ def list_table_files(folder: Path, name: str) -> list[Path]:
     return [locate_file(folder, name, suffix) for suffix in SUFFIXES]
 
 
-def write_bibliography(folder: Path) -> Path:
-    """Write the bibliography that all tables and figures in `folder` share, and return its path."""
-    path = folder / SUPPORTING_FOLDER / BIBLIOGRAPHY_FILE
-    write_atomically(path, read_bibliography().encode())
-    return path
-
-
 def write_table(table: Table, folder: Path) -> list[Path]:
-    """Write a table atomically in all formats, plus the bibliography if needed, and return the paths.
+    """Write a table atomically in all formats, and return the paths.
 
     A table with published numbers also gets `.ours` files, which omit the paper's columns.
     """
     name = table.layout.name
     texts = {locate_file(folder, name, suffix): render(table) for suffix, render in RENDERERS.items()}
-    for suffix, render in FORMATS.items():
-        path = locate_file(folder, name, f"ours.{suffix}")
+    for suffix, render in IN_PAPERS_SHAPE.items():
+        path = locate_file(folder, name, suffix)
         if table.layout.shows_paper:
             texts[path] = render(take_papers_shape(table))
         else:
             path.unlink(missing_ok=True)
     for path, text in texts.items():
         write_atomically(path, text.encode())
-    if table.layout.source:
-        return [*texts, write_bibliography(folder)]
     return list(texts)

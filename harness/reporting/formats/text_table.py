@@ -1,4 +1,4 @@
-"""Format a table's numbers, marks, columns and legend as text, for use by all output formats."""
+"""Format a table's numbers, marks, columns and legend as text, for Markdown, LaTeX and HTML."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def format_our_number(number: CellNumber) -> str:
     parts = [format_our_mean(number)]
     if number.plus_minus and number.plus_minus > _find_largest_hidden_spread(number):
         parts.append(f"± {format_spread(number.plus_minus, number)}")
-    parts.append(format_our_signs(number))
+    parts.append(format_seed_signs(number))
+    if number.differs:
+        parts.append(DIFFERENT_SIGN)
     return " ".join(filter(None, parts))
 
 
@@ -48,11 +50,6 @@ def _find_largest_hidden_spread(number: CellNumber) -> float:
     if unit == "1":  # it would be smaller than the last digit of the mean
         return 10.0 ** int(Decimal(format_our_mean(number)).as_tuple().exponent)
     return MAX_HIDDEN_HALF_RANGE if unit == "percent" and not number.shows_std else 0.0
-
-
-def format_our_signs(number: CellNumber) -> str:
-    signs = format_seed_signs(number)
-    return f"{signs} {DIFFERENT_SIGN}".strip() if number.differs else signs
 
 
 def format_our_mean(number: CellNumber) -> str:
@@ -115,8 +112,11 @@ def format_paper_number(number: CellNumber) -> str:
 def format_published(value: float | None, metric: str) -> str:
     if value is None:
         return ""
+    text = get_metric(metric).format_value(value)
+    if value and not float(text):  # such as 0.01 in Table 21
+        return f"{value:g}"
     # the papers print two decimals of a loss, and further zeros would claim digits that they do not give
-    return re.sub(r"(\.\d\d\d*?)0+$", r"\1", get_metric(metric).format_value(value))
+    return re.sub(r"(\.\d\d\d*?)0+$", r"\1", text)
 
 
 def format_difference(difference: Difference) -> str:
@@ -147,7 +147,7 @@ def split_at_point(text: str) -> tuple[str, str, str]:
 
 @dataclass(frozen=True)
 class Entry:
-    """The text of one row in one column, and the number or label that it shows.
+    """The text of one row in one column, and the number that it shows, if any.
 
     A label is `repeated` if it is merged with the same label in the row above.
     """
@@ -156,7 +156,6 @@ class Entry:
     bold: bool = False
     repeated: bool = False
     number: CellNumber | None = None
-    label: object = None
 
 
 @dataclass(frozen=True)
@@ -176,7 +175,7 @@ class Column:
 
 
 def list_columns(table: Table) -> tuple[list[Column], list[Column]]:
-    """Return the label columns and the number columns, which are the same in every file format."""
+    """Return the label columns and the number columns."""
     if table.shape.pivot:
         return _pivot_columns(table)
     return list_label_columns(table), list_number_columns(table)
@@ -202,7 +201,7 @@ def _fill_labels(titles: Mapping[str, str], rows: Sequence[TableRow], merged: Se
         above = None
         for row in rows:
             texts = [_format_label(row.get(column)) for column in list(titles)[: place + 1]]
-            entries.append(Entry(texts[-1], repeated=name in merged and texts == above, label=row.get(name)))
+            entries.append(Entry(texts[-1], repeated=name in merged and texts == above))
             above = texts
         if place == 0 or any(entry.text for entry in entries):
             columns[name] = Column((title,), entries)
@@ -216,15 +215,13 @@ def _format_label(value: LabelValue | dict[str, str]) -> str:
 
 
 def _show_used_values(table: Table, row: TableRow, column: str) -> Entry:
-    values = {}  # by their texts
+    texts = []
     for cell in cells_by_group(row).values():
         if (cell, column) in table.used_values:
-            used = table.used_values[cell, column]
-            values[format_setting(used)] = used
+            texts.append(format_setting(table.used_values[cell, column]))
         elif cell in table.cells and cell not in table.layout.quoted:
-            values[_format_label(row.get(column))] = row.get(column)
-    text = ", ".join(values)
-    return Entry(text, label=values.get(text, text))
+            texts.append(_format_label(row.get(column)))
+    return Entry(", ".join(dict.fromkeys(texts)))
 
 
 def list_number_columns(table: Table) -> list[Column]:
