@@ -27,7 +27,7 @@ from harness.study.inputs import Importer, warn_of_changed_experiment
 from harness.study.profiles import choose_profile, find_profile, list_stated_profiles
 from harness.study.stages import RunsFailedError
 from harness.study.study import Study
-from harness.study.targets import Target, parse_input, read_targets
+from harness.study.targets import Target, list_targets, parse_input, read_targets
 
 __all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides the functions of this module
 
@@ -38,19 +38,20 @@ if TYPE_CHECKING:
 
 
 @hide_working_folder()
-def experiment(target: Target | None = None, **options: Unpack[RunOptions]) -> Experiment:
+def experiment(target: Target | Sequence[Target] = (), **options: Unpack[RunOptions]) -> Experiment:
     """Load a method, table, recipe, YAML file or saved experiment, and apply the options of `harness run` to it.
 
-    Nothing is saved. Pass the result to `Study`, which names it, validates it for a profile, and plans or runs it.
+    A list names several methods, as on the command line. Nothing is saved. Pass the result to `Study`, which
+    names it, validates it for a profile, and plans or runs it.
     """
-    targets, changes = parse_input([target] if target else [], options)
+    targets, changes = parse_input(list_targets(target), options)
     found, figures, _ = read_targets(targets or [Experiment()])
     if len(found) != 1 or figures:
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
     profile = choose_profile(list_stated_profiles(found, changes.get("encoders", ())))
-    importer = Importer(profile, print_line, executes=not is_file_name(str(target)))
+    importer = Importer(profile, print_line, executes=not any(is_file_name(str(one)) for one in targets))
     changes, words = use_full_names(changes, found, {})
     base = found[0].with_origin(words=found[0].origin.words | words)
     return modify_experiment(base, importer.import_inputs(changes))
@@ -65,7 +66,7 @@ def sweep(
     return study.results()
 
 
-def search(target: Target, over: Mapping[str, Any], **options: Any) -> pd.DataFrame:
+def search(target: Target | Sequence[Target], over: Mapping[str, Any], **options: Any) -> pd.DataFrame:
     """Run `Study(target, over=over, **options)`, and return all trials and the test results of the best trial."""
     return sweep(target, over=over, **options)
 

@@ -61,7 +61,10 @@ class UnusableGpuError(NodeError):
 
 @contextmanager
 def connect_to_ray(address: str | None) -> Iterator[bool]:
-    """Connect to Ray, and yield whether it has a dashboard. Without an address, run a local Ray for the block."""
+    """Connect to Ray, and yield whether it has a dashboard. Without an address, run a local Ray for the block.
+
+    The working directory changes while Ray starts, so no thread that resolves a path may be running.
+    """
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
     with ExitStack() as stack:
         # Ray adds the working directory to its workers' sys.path, which could run code from a downloaded folder.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import DeclaredCell, is_before_training
 from harness.config.experiment.definition import find_recipe
-from harness.reporting.frame import DIFFERENCE_COLUMNS
+from harness.reporting.frame import DIFFERENCE_COLUMNS, MARK_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
@@ -107,5 +107,7 @@ def tabulate_differences(table_specs: Iterable[TableSpec], frame: pd.DataFrame) 
             values = [found.baseline.cell, found.by_seed.get(seed), found.ours, low, high]
         for name, value in zip(DIFFERENCE_COLUMNS, values, strict=True):
             columns[name].append(value)
-    frame = frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS[1:], float))
+    before = list(frame).index(MARK_COLUMNS[0])
+    order = [*frame.columns[:before], *DIFFERENCE_COLUMNS, *frame.columns[before:]]
+    frame = frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS[1:], float))[order]
     return frame.copy()  # `astype` stores each column separately, and pandas would warn when another is added

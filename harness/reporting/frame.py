@@ -174,18 +174,22 @@ def tabulate_curves(table_spec: TableSpec, results: Results) -> pd.DataFrame:
 
 
 def tabulate_with_settings(table_specs: Sequence[TableSpec], results: Results) -> pd.DataFrame:
-    """Concatenate the experiments' results, with the swept settings in front and all settings at the end."""
+    """Concatenate the experiments' results, with the swept settings first and all other settings in the middle.
+
+    The value is last, because pandas prints only the first and last columns.
+    """
     import pandas as pd  # noqa: PLC0415  # slow to import
 
     swept = _name_swept_columns(table_specs)
     frames = []
     for table_spec in table_specs:
         settings = {cell: _list_settings(table_spec, cell, swept) for cell in table_spec.cell_settings}
-        frame = tabulate_results(table_spec, results)
+        frame = tabulate_results(table_spec, results).assign(profile=table_spec.profile)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     frame = pd.concat(frames, ignore_index=True)
-    first = ["cell", "seed", *swept.values(), "metric", "value"]
-    return frame.reindex(columns=list(dict.fromkeys([*first, *frame.columns])))
+    first = ["cell", "seed", *swept.values(), "experiment", "profile"]
+    last = [*MARK_COLUMNS, "state", "metric", "value"]
+    return frame.reindex(columns=[*first, *(name for name in frame if name not in (*first, *last)), *last])
 
 
 def show_metric_names(frame: pd.DataFrame) -> pd.DataFrame:
@@ -196,7 +200,7 @@ def show_metric_names(frame: pd.DataFrame) -> pd.DataFrame:
 def _name_swept_columns(table_specs: Sequence[TableSpec]) -> dict[str, str]:
     """Return the column of each swept setting: its short name or, if that would be ambiguous, its full name."""
     short = {setting: shorten_name(setting) for one in table_specs for setting in one.experiment.varied}
-    uses = Counter([*short.values(), METHOD_COLUMN, *COLUMNS, *DIFFERENCE_COLUMNS])
+    uses = Counter([*short.values(), METHOD_COLUMN, "profile", *COLUMNS, *DIFFERENCE_COLUMNS])
     return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
 
 

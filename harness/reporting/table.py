@@ -603,7 +603,8 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     methods = dict(names)  # a method's name is enough if it is unambiguous
     if layout.row_names:
         methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in table_spec.row_values.items()}
-    baseline_names = names if experiment.display.baseline in table_spec.declared else methods
+    baseline = table_spec.declared.get(experiment.display.baseline)
+    baseline_names = names if baseline and baseline.name != baseline.row else methods
     which_simclr = layout.simclr if experiment.display.baseline == "simclr" else ""
 
     differences = {}

@@ -15,15 +15,22 @@ from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
 from harness.config.experiment.naming import has_default_name
 from harness.config.saving import experiment_folder, is_saved, read_same_runs
 from harness.core.errors import UserError
+from harness.core.files import write_atomically
 from harness.core.formulas import to_plain_text
 from harness.core.paths import display_path, output_folder, output_root
-from harness.core.text import join_words, mask_address
+from harness.core.text import escape_controls, join_words, mask_address, pluralize, print_notice
 from harness.planning.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
 from harness.reporting.formats.markdown import render_for_terminal
-from harness.reporting.formats.notes import compare_collapses, describe_origin, list_warnings
-from harness.reporting.formats.table_files import FORMATS, NOTES_SUFFIX, list_table_files, locate_file, write_table
+from harness.reporting.formats.notes import CHANGED_CODE, compare_collapses, describe_origin, list_warnings
+from harness.reporting.formats.table_files import (
+    FORMATS,
+    NOTES_SUFFIX,
+    list_table_files,
+    locate_file,
+    write_table,
+)
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.page import Page, write_page
@@ -39,16 +46,19 @@ from harness.tracking.results import Results
 if TYPE_CHECKING:  # matplotlib is slow to import
     from harness.reporting.figures.drawing import FigureFile
 
+SEVERAL_TABLES = 3  # from this many tables on, a report prints a summary instead of the tables
+WARNINGS_FILE = "warnings.txt"
 _MOST_NAMES = 4
 
 
 @dataclass
 class Report:
-    """A study's tables (keyed by id), the files that were written, and the lines to print."""
+    """A study's tables (keyed by id), the files that were written, the lines to print, and all warnings."""
 
     tables: dict[str, Table]
     files: list[Path] = field(default_factory=list)
     lines: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     def __repr__(self) -> str:
         return "\n".join(self.lines)
@@ -149,6 +159,11 @@ def write_report(
     folders = {name: folder for name, folder in all_folders.items() if name not in empty}
     for folder in set(folders.values()):
         check_tables_writable(folder)
+    printed = narrow_to_selected_cells(resolved, report.tables)
+    is_brief = len(printed.keys() & resolved.request.tables) >= SEVERAL_TABLES
+    if is_brief and folders:
+        print_notice("writing the tables and drawing the figures")
+    opening = list(report.lines)
     # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name in folders}
     _delete_final_tables(resolved, folders)
@@ -167,7 +182,6 @@ def write_report(
         )
 
     judgements = judge_findings(judged) if judged else []
-    printed = narrow_to_selected_cells(resolved, report.tables)
     for name, table in report.tables.items():
         is_custom = not resolved.experiments[name].is_packaged
         if name in printed:
@@ -185,9 +199,50 @@ def write_report(
         page = replace(build_page(papers), judgements=tuple(judgements))
         report.add_files("page", [write_page(page, report_folder(resolved.variant), "index")])
 
+    if is_brief:
+        finished = {name: table for name, table in printed.items() if name not in empty}
+        report.lines = [*opening, *_summarize(report, resolved, finished, figures=len(drawn))]
     report.lines += _mention_further_seeds(resolved, report.tables, results)
     report.lines += _explain_missing_files(resolved, all_folders, empty)
     return report
+
+
+def _summarize(report: Report, resolved: ResolvedStudy, tables: Mapping[str, Table], figures: int) -> Iterator[str]:
+    """Yield what was written and what is missing, in place of several tables that have results."""
+    saved = find_folders(resolved)
+    counts = []
+    for name, table in tables.items():
+        if name not in saved:  # it has no files
+            yield from render_for_terminal(table)
+        expected = table.expected_numbers
+        if missing := sum(number.status not in ("complete", "diverged", "stopped") for number in expected):
+            counts.append(f"{table.layout.name} ({missing} of {len(expected)})")
+    if counts:
+        yield f"missing results: {', '.join(counts)}"
+    numbers = [number for table in report.tables.values() for number in table.numbers.values()]
+    if commands := {command for number in numbers for command in number.commands}:
+        yield f"to prepare the missing data, run {join_commands(commands)}"
+    if not report.files:
+        return
+
+    yield from _write_warnings(report.warnings, report_folder(resolved.variant))
+    if pages := [display_path(file) for file in report.files if file.suffix == ".html"]:
+        yield f"page: {_list_names(pages)}"
+    folders = [display_path(saved[name]) for name in tables if name in saved]
+    what = pluralize(len(folders), "table") + (f" and {pluralize(figures, 'figure')}" if figures else "")
+    yield f"written: {what} in {_list_names(list(dict.fromkeys(folders)))}"
+
+
+def _write_warnings(warnings: Sequence[str], folder: Path) -> list[str]:
+    """Write warnings to a file, and return the lines to print instead. Warnings about changed code are among them."""
+    path = folder / WARNINGS_FILE
+    if not warnings:
+        path.unlink(missing_ok=True)
+        return []
+    check_tables_writable(folder)
+    write_atomically(path, "".join(f"{escape_controls(line)}\n" for line in warnings).encode())
+    urgent = [line for line in warnings if CHANGED_CODE in line]
+    return [*urgent, f"{pluralize(len(warnings), 'warning')}: {display_path(path)}"]
 
 
 def _add_figures(report: Report, resolved: ResolvedStudy, drawn: Mapping[str, FigureFile]) -> None:
@@ -236,11 +291,12 @@ def _list_names(names: Sequence[str]) -> str:
 
 def _delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> None:
     """Delete the files of each final table whose best trials are no longer known."""
-    for trials in resolved.unfinished_searches:
-        if folder := folders.get(trials.table):
+    for experiment in resolved.request.experiments:
+        folder = folders.get(experiment.id)
+        if folder and experiment.has_final_table and experiment.id + FINAL_SUFFIX not in resolved.experiments:
             from harness.reporting.figures.drawing import delete_drawing  # noqa: PLC0415  # imports matplotlib
 
-            stem = trials.name + FINAL_SUFFIX
+            stem = experiment.name + FINAL_SUFFIX
             delete_drawing(stem, folder, has_table=True)
             for file in (*list_table_files(folder, stem), folder / f"{stem}.html"):
                 file.unlink(missing_ok=True)
@@ -267,7 +323,7 @@ def _mention_further_seeds(resolved: ResolvedStudy, tables: Mapping[str, Table],
             yield f"{count} seeds of {experiment.name} have finished; --seeds {count} shows them"
     source = f" --from {shlex.quote(mask_address(resolved.source.address))}" if resolved.source else ""
     for (count, option), names in names_by_command.items():
-        command = f"harness report {' '.join(names)} --seeds {count}{option}{source}"
+        command = f"harness report {' '.join(dict.fromkeys(names))} --seeds {count}{option}{source}"
         yield f"{count} seeds have finished; `{command}` shows them"
 
 
@@ -313,8 +369,9 @@ def _warn_of_findings(
 
 
 def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) -> None:
-    for warning in list_warnings(table, of_cells):
-        report.lines.append(f"Warning ({table.layout.name}): {to_plain_text(warning)}")
+    warnings = [f"Warning ({table.layout.name}): {to_plain_text(one)}" for one in list_warnings(table, of_cells)]
+    report.lines += warnings
+    report.warnings += warnings
 
 
 def _write_paper_figures(
@@ -400,13 +457,19 @@ def write_paper(
             shown[name] = table
         elif is_named or table.has_results:
             unfinished.append(name)
+    folder = report_folder(resolved.variant) / _name_paper_folder(resolved, two_columns)
+    check_tables_writable(folder)
+
+    opening = list(report.lines)
     for table in narrow_to_selected_cells(resolved, shown).values():
         _add_warnings(report, table)
-    if unfinished:
-        report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
-
     judgements = judge_findings(judged or tables)
     _warn_of_findings(report, judgements, narrow_to_selected_cells(resolved, judged), shown)
+    if len(shown.keys() & resolved.request.tables) >= SEVERAL_TABLES:
+        print_notice("drawing the figures and typesetting the PDF")
+        report.lines = [*opening, *_write_warnings(report.warnings, folder)]
+    if unfinished:
+        report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
 
     figures = list(resolved.figures)
     if resolved.request.everything:
@@ -414,8 +477,6 @@ def write_paper(
     drawings = [paper_figure.draw_paper_figure(figure, tables, resolved.table_specs, results) for figure in figures]
     drawings += map(sweeps.draw_sweep_figure, shown.values())
 
-    folder = report_folder(resolved.variant) / _name_paper_folder(resolved, two_columns)
-    check_tables_writable(folder)
     content = paper.Paper(
         profile=profile,
         origin=describe_origin(*tables.values(), *judged.values()),

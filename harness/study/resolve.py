@@ -171,13 +171,13 @@ def _apply_options(
 
 
 def _find_final_table(targets: Sequence[Target], changes: Mapping[str, Any]) -> str:
-    """Return the final table of a search if the options are meant for it, and otherwise an empty string."""
+    """Return the final table of a search or sweep if the options are meant for it, and otherwise an empty string."""
     names = [target for target in targets if isinstance(target, str) and target.endswith(FINAL_SUFFIX)]
     if not (names and changes):
         return ""
     if others := [key for key in changes if key not in DISPLAY_OPTIONS]:
-        problem = f"{names[0]} follows from its search, so it takes only table options, not {join_words(others)}"
-        raise ConfigError(problem, f"to change the runs, name the search: {names[0].removesuffix(FINAL_SUFFIX)}")
+        problem = f"{names[0]} follows from its trials, so it takes only table options, not {join_words(others)}"
+        raise ConfigError(problem, f"to change the runs, name {names[0].removesuffix(FINAL_SUFFIX)}")
     if len(targets) > 1:
         raise ConfigError(f"{names[0]} has table options of its own", "give them in a command without other targets")
     return names[0]
@@ -211,7 +211,7 @@ def _define(target: Experiment, changes: Mapping[str, Any], importer: Importer) 
     if is_derived:  # a caption describes the runs that it was written for
         best = {key: value for key, value in experiment.display.best.items() if key != "caption"}
         caption = experiment.display.caption if experiment.where("caption") == "--caption" else ""
-        experiment = experiment.with_display(caption=caption, best=best if experiment.search else {})
+        experiment = experiment.with_display(caption=caption, best=best if experiment.has_final_table else {})
     if not experiment.name or (is_derived and "name" not in changes and has_default_name(target)):
         return replace(experiment, name=choose_default_name(experiment))
     return experiment

@@ -60,7 +60,7 @@ class ResolvedStudy:
     Attributes:
         table_specs: the runs of the requested tables, and of any other cells that the figures and findings show.
         patterns: the cells to run, as shell-style patterns; empty for all cells. `no-TABLE:CELL` leaves cells out.
-        finals: the final table of each search whose trials have ended.
+        finals: the final table of each search whose trials have ended, and in a report also of each sweep.
         source: the results that are read instead of HARNESS_HOME, if any.
         replaces: whether the experiments take their names from the experiments that are saved under them.
         has_skipped_code: whether an encoder is the last import of its Python file, which was not run.
@@ -152,14 +152,18 @@ class ResolvedStudy:
         changed = replace(self, request=request, figures=expanded.figures, table_specs=expanded.table_specs)
         return changed.with_finals(self.read_results())
 
-    def with_finals(self, results: Results) -> ResolvedStudy:
-        """Return a copy in which each search has the final table that follows from these results, or none."""
+    def with_finals(self, results: Results, *, of_sweeps: bool = False) -> ResolvedStudy:
+        """Return a copy in which each search has the final table that follows from these results, or none.
+
+        The final table of a sweep repeats some of its results, so only a report has it.
+        """
         table_specs = [one for one in self.table_specs if one.name == name_owner(one.name)]
         finals = []
         for trials in table_specs:
-            if (search := self.experiments[trials.table]).search:
+            experiment = self.experiments[trials.table]
+            if experiment.search or (of_sweeps and experiment.has_final_table):
                 with suppress(ConfigError):  # its best trials are not known
-                    finals.append(declare_final_table(search, trials, results))
+                    finals.append(declare_final_table(experiment, trials, results))
         table_specs += [expand_experiment(final, self.profile) for final in finals]
         return replace(self, table_specs=tuple(table_specs), finals=tuple(finals))
 

@@ -135,8 +135,7 @@ def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], 
     from harness.launch.ray_tune.sweep import execute_plan  # noqa: PLC0415  # imports Ray
 
     begun: set[str] = set()
-    with BackgroundSync(site, plan, begun):
-        return execute_plan(plan, site, say, begun=begun, on_result=on_result)
+    return execute_plan(plan, site, say, begun=begun, on_result=on_result, background=BackgroundSync(site, plan, begun))
 
 
 def _find_tables_with_a_seed(plan: Plan) -> set[str]:

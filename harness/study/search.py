@@ -1,7 +1,7 @@
-"""The second half of a search: take each method's best trial on the validation split, and test it with new seeds.
+"""Derive the final table of a search or sweep, NAME.best, which has each method's best trial on the validation split.
 
-The first half is an ordinary sweep (`Experiment.as_sweep`), and so is the final table, which tests the winners. The
-final table is never saved: every command derives it from the results of the trials.
+A search is an ordinary sweep (`Experiment.as_sweep`), and its final table tests the winners with new seeds. The final
+table of a sweep shows runs that exist already. Neither is saved: every command derives it from the results.
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ from harness.core.text import join_words, pluralize
 from harness.planning.plan import ENDED_STATUSES
 from harness.planning.site import read_site
 from harness.reporting.winners import describe_edges, find_winners, read_scores
+from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
+
+NO_FINAL_TABLE = "neither a search nor a sweep of several methods"
 
 
 def recall_experiment(name: str, profile: str) -> Experiment:
-    """Return a built-in table, a saved experiment, or the final table of a saved search."""
+    """Return a built-in table, a saved experiment, or its final table."""
     experiment = find_experiment(name_owner(name))
     if experiment.is_packaged:
         return replace(experiment, precision=choose_precision())
@@ -37,37 +40,44 @@ def recall_experiment(name: str, profile: str) -> Experiment:
         raise ConfigError(problem, f"use --profile {experiment.profile}")
     if name == name_owner(name):
         return experiment
-    if experiment.search is None:
-        raise ConfigError(f"there is no table {name}, because {experiment.name} is not a search")
+    if not experiment.has_final_table:
+        raise ConfigError(f"there is no table {name}, because {experiment.name} is {NO_FINAL_TABLE}")
     results = Results(read_site().runs)
     return declare_final_table(experiment, expand_experiment(experiment, profile), results)
 
 
 def declare_final_table(experiment: Experiment, trials: TableSpec, results: Results) -> Experiment:
-    """Return the experiment that reruns each method's best trial on new seeds; raise ConfigError if it is not known."""
+    """Return the experiment that has each method's best trial; raise ConfigError if it is not known."""
     search = experiment.search
-    assert search is not None, "the caller has a search"
+    if not search and experiment.display.test != "chosen":
+        raise ConfigError(f"{experiment.name} selects no rows, because it has --test {experiment.display.test}")
     winners = _choose_winners(trials, results)
     combinations = {row: dict(trials.declared[cell].combination) for row, cell in winners.items()}
     # any other labels refer to columns and rows that exist only in the table of trials
     labelled = {*experiment.varied, *experiment.set, *map(short_name, experiment.evaluations)}
     labelled.update(cell.row for cell in trials.declared.values())
+    labelled.update(shown_name(one.test_metric) for one in trials.cell_seeds)
     for combination in combinations.values():
         labelled.update(map(short_name, combination.values()))
     baseline = trials.declared.get(experiment.display.baseline)
-    first_seed = max(experiment.seeds) + 1
+    seeds = experiment.seeds
+    if search:
+        seeds = tuple(range(max(seeds) + 1, max(seeds) + 1 + search.seeds))
     best = replace(
         experiment,
         name=experiment.name + FINAL_SUFFIX,
         search=None,
+        grid={},
+        paired={},
         row_combinations={row: (combination,) for row, combination in combinations.items()},
-        seeds=tuple(range(first_seed, first_seed + search.seeds)),
+        seeds=seeds,
     )
     best = best.with_display(
         test="chosen" if trials.snapshot_groups else "all",
         baseline=baseline.row if baseline else experiment.display.baseline,
         caption="",
-        legend=(*experiment.display.legend, _describe_search(search, trials)),
+        matrix=False,
+        legend=(*experiment.display.legend, _describe_search(search, trials) if search else _describe_grid(trials)),
         notes=(*experiment.display.notes, *describe_edges(trials, winners)),
         labels={name: text for name, text in experiment.display.labels.items() if name in labelled},
         best={},
@@ -75,6 +85,8 @@ def declare_final_table(experiment: Experiment, trials: TableSpec, results: Resu
     places = experiment.origin.places
     own_places = {key.removeprefix("best."): place for key, place in places.items() if key.startswith("best.")}
     best = best.extend(experiment.display.best, own_places)
+    if "differences" not in experiment.display.best:
+        best = best.with_display(differences=bool(best.display.baseline))
     return best.with_display(labels={name: text for name, text in best.display.labels.items() if text})
 
 
@@ -85,7 +97,9 @@ def _choose_winners(trials: TableSpec, results: Results) -> dict[str, str]:
     winners = {}
     for cells in trials.group_cells_by_row():
         row = trials.declared[cells[0]].row
-        if any(results.seed_state(one) not in ENDED_STATUSES for one in trials.with_cells(cells).cell_seeds):
+        states = {results.seed_state(one) for one in trials.with_cells(cells).cell_seeds}
+        lacks_score = not (trials.experiment.display.test == "none" or scores.keys() >= set(cells))  # as in its table
+        if lacks_score or not states <= set(ENDED_STATUSES):
             problem = f"the best trials of {trials.name} are not known until all its trials have ended"
             raise ConfigError(problem, f"`harness run {trials.name} --profile {trials.profile}` runs them")
         if not math.isfinite(scores.get(found[row], math.nan)):
@@ -108,6 +122,17 @@ def _describe_search(search: SearchConfig, trials: TableSpec) -> str:
     if search.stop_early:
         choice = f"poor trials could be stopped early, and {choice}"
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
+
+
+def _describe_grid(sweep: TableSpec) -> str:
+    tried = {}
+    for setting in sweep.experiment.varied:
+        rows = [row for cell, row in sweep.row_values.items() if setting in sweep.declared[cell].combination]
+        tried[setting] = list(dict.fromkeys(row[setting] for row in rows))
+    ranges = _describe_ranges(
+        {name: values for name, values in tried.items() if values}, title_settings(sweep.experiment, tried)
+    )
+    return f"Selected on the validation split: {'; '.join(ranges)}."
 
 
 def _trains(table_spec: TableSpec) -> bool:

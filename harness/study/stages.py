@@ -33,7 +33,7 @@ from harness.study.datasets import find_absent_datasets, inspect_datasets, warn_
 from harness.study.encoders.source_runs import refuse_unusable_sources
 from harness.study.mlflow_sync import send_files, sync_results
 from harness.study.names import describe_saving, refuse_busy_names, save_study, use_saved_files
-from harness.study.report import Report, build_tables, report_folder, write_paper, write_report
+from harness.study.report import SEVERAL_TABLES, Report, build_tables, report_folder, write_paper, write_report
 from harness.study.resolved import ResolvedStudy, resolve_findings
 from harness.study.run_warnings import warn_of_plan, warn_of_results
 from harness.study.running import (
@@ -249,6 +249,8 @@ def report_study(resolved: ResolvedStudy, *, pdf: bool = False, columns: int = 1
     site = resolved.site
     source = resolved.source
     with resolved.use_datasets():
+        if len(resolved.request.tables) >= SEVERAL_TABLES:
+            print_notice(f"reading the results of {len(resolved.request.tables)} tables")
         results = resolved.read_results()
         current = resolved.with_finals(results)
         findings = resolve_findings(current, results)
@@ -271,14 +273,15 @@ def report_study(resolved: ResolvedStudy, *, pdf: bool = False, columns: int = 1
         warn_of_leaks(current.table_specs, results)
         prepared = inspect_datasets(current.tables, current.profile, site, runs)
         origin = source.origin if source else ""
-        tables = build_tables(current, results, prepared, origin)
+        shown = current.with_finals(results, of_sweeps=True)
+        tables = build_tables(shown, results, prepared, origin)
         judged = build_tables(findings, results, prepared, origin)
         if source and current.table_specs and not any(table.has_results for table in tables.values()):
             remedy = "use the --profile, PRECISION and commit that produced its results"
             print_notice(f"{source.name} has no results with the current settings; {remedy}")
         if pdf:
-            return write_paper(current, tables, judged, results, two_columns=columns == 2)
-        report = write_report(current, tables, judged, results, progress)
+            return write_paper(shown, tables, judged, results, two_columns=columns == 2)
+        report = write_report(shown, tables, judged, results, progress)
     if not source and results.uri:
         send_files(current.table_specs, report.files, site)
     return report

@@ -27,10 +27,15 @@ from harness.core.from_dict import unknown_name_message
 from harness.planning.oversized import EXCLUSION_PREFIX
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_layout import table_layout_ids
+from harness.study.search import NO_FINAL_TABLE
 from harness.study.sharing import Source
 
 Target = Reference | Experiment
 BYOL_TABLES = range(1, 23)  # the numbers of the tables in the BYOL paper
+
+
+def list_targets(targets: Target | Sequence[Target]) -> list[Target]:
+    return list(targets) if isinstance(targets, Sequence) and not isinstance(targets, str) else [targets]
 
 
 def parse_input(targets: Sequence[Target], options: Mapping[str, Any]) -> tuple[list[Target], dict[str, Any]]:
@@ -98,8 +103,8 @@ def _read_experiments(target: str, custom: Sequence[str], source: Source | None)
         return [read_papers_table(table) for table in table_layout_ids() if target == "all" or is_byol_table(table)]
     if name := name_owner(complete_name(target, source.definitions if source else ())):
         experiment = source.unpack(name) if source and name in source.definitions else find_experiment(name)
-        if target.endswith(FINAL_SUFFIX) and not experiment.search:
-            raise ConfigError(f"there is no table {target}, because {name} is not a search")
+        if target.endswith(FINAL_SUFFIX) and not experiment.has_final_table:
+            raise ConfigError(f"there is no table {target}, because {name} is {NO_FINAL_TABLE}")
         return [experiment]
     if is_file_name(target):
         return [_read_target_file(target)]

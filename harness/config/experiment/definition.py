@@ -39,7 +39,7 @@ DEFAULT_RECIPE = USUAL_RECIPES["byol"]
 # written to the file of an experiment in which options have replaced values of its cells, which is otherwise refused
 OVERRIDES_CELLS = "overrides_cells"
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
-FINAL_SUFFIX = ".best"  # follows the name of a search in the name of its final table
+FINAL_SUFFIX = ".best"  # ends the name of the table with each method's best configuration in a search or sweep
 # maps a recipe's path to {encoder reference: name of the imported encoder}
 Imports = dict[str, dict[str, str]]
 MAX_SEEDS = 1000  # more is almost certainly a typo
@@ -199,6 +199,12 @@ class Experiment:
         if self.search:
             settings += self.search.over
         return tuple(dict.fromkeys(settings))
+
+    @property
+    def has_final_table(self) -> bool:
+        """Return whether this is a search, or a sweep of several methods, so that it has a table NAME.best."""
+        rows = len(self.cells) + len(self.trained_methods) + len(self.encoders)
+        return bool(self.search or (rows > 1 and (self.grid or self.paired)))
 
     @property
     def trained_methods(self) -> tuple[str, ...]:
@@ -476,10 +482,8 @@ def _check_evaluations(experiment: Experiment) -> None:
 
 
 def _check_search(experiment: Experiment) -> None:
-    if experiment.search is None:
-        if experiment.display.best:
-            raise experiment.error("best", "applies only to the final table of a search; leave it out")
-        return
+    if experiment.display.best and not experiment.has_final_table:
+        raise experiment.error("best", "applies only to a search, or to a sweep of several methods; leave it out")
     for key in experiment.display.best:
         if key not in DISPLAY_OPTIONS:
             raise experiment.error(f"best.{key}", unknown_name_message(key, DISPLAY_OPTIONS))
@@ -487,6 +491,8 @@ def _check_search(experiment: Experiment) -> None:
         from_dict(Display, experiment.display.best)
     except StructureError as error:
         raise experiment.error(f"best.{error.key}", error.problem) from None
+    if experiment.search is None:
+        return
     for key in ("grid", "paired", "row_combinations"):
         if getattr(experiment, key):
             raise experiment.error(key, "cannot be combined with a search; pass these values with --over too")
@@ -511,7 +517,9 @@ def check_experiment_name(experiment: Experiment) -> None:
     """Raise ConfigError if a custom experiment's name is not a valid folder name, or shadows another target."""
     name = experiment.name
     if name.endswith(FINAL_SUFFIX):
-        raise experiment.error("name", f"only the final table of a search ends in {FINAL_SUFFIX}; choose another name")
+        raise experiment.error(
+            "name", f"only the final table of a search or sweep ends in {FINAL_SUFFIX}; choose another name"
+        )
     if not is_valid_name(name):
         raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
     if is_reserved_name(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
@@ -580,7 +588,7 @@ def find_base(experiment: Experiment) -> Experiment | None:
 
 
 def name_owner(table: str) -> str:
-    """Return the name of the experiment that a table belongs to, which differs only for a search's final table."""
+    """Return the name of the experiment that a table belongs to, which differs only for a final table."""
     return table.removesuffix(FINAL_SUFFIX)
 
 

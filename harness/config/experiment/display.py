@@ -28,7 +28,7 @@ class Display:
         wide: whether the table spans both columns of a two-column paper.
         legend, notes: lines to print below the table, and lines for the notes file.
         published, source: each cell's published test result (or several, by metric), and the source of these results.
-        best: in a search, the values of `DISPLAY_OPTIONS` that apply only to its final table.
+        best: the values of `DISPLAY_OPTIONS` that apply only to the table NAME.best of a search or sweep.
 
     """
 

@@ -39,7 +39,7 @@ from harness.specs.datasets import find_dataset
 _SEARCH_KEYS = ("over", "trials", "stop_early")
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
 _FILES_TO_WRITE = {
-    "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
+    "method": "the definition of {0}, with its imports and `@method()` from harness.methods, to mine.py",
     "encoder": "`def build_encoder(): return {0}(...)`, and `def load_weights(encoder): ...` to mine.py",
 }
 Reference = str | os.PathLike[str]
@@ -78,11 +78,11 @@ def to_plain(value: Any, key: str) -> Any:
     if isinstance(value, Mapping):
         return {name: to_plain(item, f"{key}: {name}") for name, item in value.items()}
     if callable(value):
-        file = _FILES_TO_WRITE["method" if key == "method" else "encoder"]
+        file = _FILES_TO_WRITE["method" if key in ("method", "target") else "encoder"]
         name = getattr(value, "__name__", type(value).__name__)
         raise ConfigError(
             f"{key}: workers and run keys need a file, not the object {name}",
-            f"write {file.format(name)}, and pass its path",
+            f"write {file.format(name)} (in a notebook: %%writefile mine.py), and pass its path",
         )
     if isinstance(value, os.PathLike):
         return os.fspath(value)

@@ -7,7 +7,7 @@ Then Tune (tuner.py) runs one trial for each run that the searcher (searcher.py)
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -63,11 +63,13 @@ def execute_plan(
     full_runs: FullRuns | None = None,
     begun: set[str] | None = None,
     on_result: Callable[[], None] | None = None,
+    background: AbstractContextManager[object] | None = None,
 ) -> Outcome:
     """Launch every missing run of the plan; if this process dies, the progress of the runs is kept.
 
     With `full_runs`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
-    begins, and `on_result` is called periodically while there are new results.
+    begins, and `on_result` is called periodically while there are new results. `background` is entered while the runs
+    are executed. Its thread must not start sooner, because the working directory changes while Ray starts.
 
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end. In a SLURM job, raises
     LeftToPeersError as soon as other jobs hold all remaining runs.
@@ -93,7 +95,7 @@ def execute_plan(
         check_nodes = partial(_find_usable_nodes, site, folder, lambda _: None)
         searcher = PlanSearcher(queue, resources, setup, say, faulty, check_nodes)
         shutdown.let_runs_finish(searcher.close, say)
-        with closing(claims), Progress(queue, say, on_result), searcher.watchdog:
+        with background or nullcontext(), closing(claims), Progress(queue, say, on_result), searcher.watchdog:
             fit_tuner(searcher, setup, plan, folder if full_runs else site.home / TUNE_FOLDER)
         if searcher.shared_fault:  # first, because a job that asks for another node is sent a signal
             raise searcher.shared_fault

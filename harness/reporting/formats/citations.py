@@ -39,7 +39,9 @@ def cite_sources(layout: TableLayout) -> Iterator[str]:
     cited = []
     for label, keys in layout.citations.items():
         if unknown := [key for key in keys if key not in works]:
-            raise ConfigError(f"{layout.title} cites '{unknown[0]}'", "add an entry with this key to tables/references.bib")
+            raise ConfigError(
+                f"{layout.title} cites '{unknown[0]}'", "add an entry with this key to tables/references.bib"
+            )
         cited.append(f"{label} ({'; '.join(works[key] for key in keys)})")
     if cited:
         yield f"Sources: {', '.join(cited)}."

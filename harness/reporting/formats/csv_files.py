@@ -60,13 +60,15 @@ def render_csv(table: Table) -> str:
             if cell in table.scored_on:
                 fields |= {f"{one}_ours": table.used_values.get((cell, one), row.get(one)) for one in layout.settings}
             places = [(cell, metric) for metric in layout.group_metrics(group)]
-            fields |= _list_numbers(table, [table.numbers[place] for place in places if place in table.numbers], metrics)
+            fields |= _list_numbers(
+                table, [table.numbers[place] for place in places if place in table.numbers], metrics
+            )
             rows.append([fields.get(column) for column in columns])
     return join_rows(rows)
 
 
 def _name_metrics(layout: TableLayout) -> dict[str, str]:
-    """Return a column name such as `valid_top1` for each metric; with its evaluation, if a cell needs the name twice."""
+    """Return a column name such as `valid_top1` for each metric, or `knn_top1` if a cell has two such scores."""
     short = {one.metric: shown_name(one.metric).partition(".")[2] for one in layout.number_columns()}
     ambiguous = set()
     for group in layout.groups or [NO_GROUP]:

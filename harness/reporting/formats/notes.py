@@ -25,6 +25,7 @@ MEANINGS = {
 ADVICE = {  # appended to warnings, and never written to LaTeX
     MEANINGS["grid_edge"]: "Consider extending the grid (e.g. evaluate.learning_rates).",
 }
+CHANGED_CODE = "Computed by code that has changed since"
 EXTEND_RANGE = "Consider extending the range."
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper reports no output std, so collapse is inferred from accuracy
 MOST_WARNED_ROWS = 3
@@ -94,7 +95,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     names_by_problem = {}
     if table.origin and not table.exported_commits:  # MLflow; for HARNESS_HOME, the command has already warned
         changed = [number.cell for number in shown if number.cell in table.changed_code]
-        names_by_problem["Computed by code that has changed since"] = name_cells(changed)
+        names_by_problem[CHANGED_CODE] = name_cells(changed)
     scores = _name_numbers(table)
     for mark in ("not_finite", "trivial"):  # these marks apply to a single metric, not to the whole cell
         marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
