@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pandas as pd
@@ -264,3 +265,35 @@ def test_the_documented_lines_load_an_exported_encoder_in_torchvision() -> None:
     exec(example, names)
     images = torch.randn(2, 3, 64, 64)
     torch.testing.assert_close(names["model"](images), ours(images))
+
+
+@pytest.mark.usefixtures("home")
+def test_a_list_of_targets_means_the_same_as_on_the_command_line() -> None:
+    listed = harness.Study(harness.experiment(["byol", "simclr"])).plan().plan
+    assert {run.key for run in listed.runs} == {run.key for run in harness.Study(["byol", "simclr"]).plan().plan.runs}
+
+
+@pytest.mark.usefixtures("home")
+def test_a_function_in_place_of_a_file_gets_advice_about_methods() -> None:
+    def my_loss() -> None: ...
+
+    with raises_naming(ConfigError, "my_loss", "@method()", "mine.py"):
+        harness.experiment(my_loss)  # type: ignore[arg-type]
+
+
+@pytest.mark.usefixtures("home")
+def test_printed_results_show_the_value_and_a_printed_table_is_short() -> None:
+    runs = harness.results("table5b")
+    assert set(runs["profile"]) == {"laptop"}
+    with pd.option_context("display.max_columns", 10):
+        assert mentions(repr(runs), "cell", "metric", "value")
+    assert len(repr(harness.Study("table5b").report().tables)) < 100
+
+
+@pytest.mark.usefixtures("home")
+def test_no_thread_syncs_with_mlflow_while_ray_starts_in_another_folder(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, _: plan)
+    monkeypatch.setattr("harness.study.running.BackgroundSync.__enter__", lambda _: pytest.fail("too early"))
+    monkeypatch.setattr("harness.launch.ray_tune.sweep.connect_to_ray", Mock(side_effect=InterruptedError))
+    with pytest.raises(InterruptedError):
+        harness.Study("table5b", cell="simclr").run()

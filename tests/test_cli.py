@@ -151,9 +151,9 @@ def test_a_run_folder_that_only_another_user_may_read(
     assert mentions(fails("explain", folder.name), *names)
 
 
-def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> None:
+def test_a_command_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> None:
     (checkout / "tables" / "built").touch()  # create a file where the folder should be
-    assert mentions(fails("report", "5b"), "tables/built", "Not a directory")
+    assert mentions(fails("run", "5b"), "tables/built", "Not a directory")
 
 
 def test_several_cell_options_are_combined() -> None:
@@ -196,17 +196,7 @@ def test_explain_and_report_before_the_first_run(
     assert facts["encoder"]["objective"]["target"] == "ema"
     assert main(["report", "5b"]) == 0
     assert re.search(r"^-- \w", capsys.readouterr().out, re.MULTILINE), "the legend must explain the empty cells"
-    built = checkout / "tables" / "built" / "laptop"
-    assert {path.name for path in built.iterdir()} == {"table5b.csv", "table5b.md", "table5b.tex", "supporting"}
-    assert sorted(path.name for path in (built / "supporting").iterdir()) == [
-        "harness.bib",
-        "table5b.details.csv",
-        "table5b.notes.md",
-        "table5b.numbers.tex",
-        "table5b.ours.csv",
-        "table5b.ours.md",
-        "table5b.ours.tex",
-    ]
+    assert not (checkout / "tables" / "built").exists()
     assert not (tmp_path / "home" / "runs").exists()
 
 

@@ -20,6 +20,7 @@ from harness.tracking.code_version import current_commit
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
+from tests.support.recorded_runs import RECORDED
 
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
 
@@ -101,7 +102,7 @@ def package_checksums(wheel: Path) -> dict[str, int]:
 
 
 def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, tmp_path: Path) -> None:
-    shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", tmp_path)
+    shutil.copy(RECORDED, tmp_path)
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
     environment |= python_path(installed) | {"PYTHONDONTWRITEBYTECODE": "1"}

@@ -25,10 +25,7 @@ class SnapshotWriter:
         self._task = task
         self._note = note
         self._has_begun = False
-        if requested is not None:
-            make_folder(attempt / SNAPSHOTS_FOLDER)
-            write_json(attempt / SNAPSHOTS_FOLDER / REQUEST_FILE, list(requested))
-        self._epochs_by_step = {task.count_steps(epoch): epoch for epoch in _read_request(attempt)}
+        self._epochs_by_step = {task.count_steps(epoch): epoch for epoch in choose_epochs(attempt, requested)}
 
     def save_if_due(self, step: int) -> None:
         """Save a snapshot if a requested epoch ends with this step, which is counted from 1.
@@ -54,8 +51,11 @@ class SnapshotWriter:
             )
 
 
-def _read_request(attempt: Path) -> tuple[int, ...]:
-    """Return the latest request. A repeated run keeps its snapshots, because other experiments may evaluate them."""
+def choose_epochs(attempt: Path, requested: Sequence[int] | None) -> tuple[int, ...]:
+    """Store any request, and return the latest. A repeated run keeps its snapshots, which others may evaluate."""
+    if requested is not None:
+        make_folder(attempt / SNAPSHOTS_FOLDER)
+        write_json(attempt / SNAPSHOTS_FOLDER / REQUEST_FILE, list(requested))
     attempts = sorted(list_folder(attempt.parent), key=attempt_number, reverse=True)
     files = [folder / SNAPSHOTS_FOLDER / REQUEST_FILE for folder in attempts if attempt_number(folder)]
     file = next(filter(path_exists, files), None)

@@ -225,7 +225,8 @@ def _summarize(report: Report, resolved: ResolvedStudy, tables: Mapping[str, Tab
     if not report.files:
         return
 
-    yield from _write_warnings(report.warnings, report_folder(resolved.variant))
+    if any(resolved.experiments[name].has_runs for name in tables):  # otherwise the results directory may be wrong
+        yield from _write_warnings(report.warnings, report_folder(resolved.variant))
     if pages := [display_path(file) for file in report.files if file.suffix == ".html"]:
         yield f"page: {_list_names(pages)}"
     folders = [display_path(saved[name]) for name in tables if name in saved]
@@ -282,7 +283,8 @@ def _is_empty(table: Table, has_runs: bool) -> bool:
     """Return whether a table lacks any result. Many experiments share the untrained encoder, so it does not count."""
     if not has_runs:
         return all(number.ours is None for number in table.numbers.values())
-    return not any(one.has_outcome and not is_before_training(one.cell) for one in table.expected_numbers)
+    trained = [one for one in table.expected_numbers if not is_before_training(one.cell)]
+    return not any(one.has_outcome or one.status == "outdated" for one in trained)  # an old file has a stale number
 
 
 def _list_names(names: Sequence[str]) -> str:

@@ -215,8 +215,8 @@ def test_the_pdf_of_a_custom_experiment(write_record: Callable[..., Record]) -> 
 def test_advice_is_printed_but_never_typeset(
     write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
-    finish(write_record, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.5,0.9,0.99", "--name", "mine"])
+    finish(write_record, "mine", {"tau_base0.5": 49.0, "tau_base0.9": 50.0, "tau_base0.99": 51.0})
     assert str(Study("mine").report()).count(EXTEND_RANGE) == 1
     monkeypatch.setenv("PATH", "")
     Study("mine").report(pdf=True)
@@ -268,3 +268,22 @@ def test_latex_does_not_load_a_class_from_the_output_folder(tmp_path: Path) -> N
     body = "\\cite{one}\\bibliographystyle{plain}\\bibliography{own}"
     (tmp_path / "paper.tex").write_text(f"\\documentclass{{article}}\\begin{{document}}{body}\\end{{document}}\n")
     assert compile_pdf(tmp_path / "paper.tex").is_file()
+
+
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_report_of_several_tables_prints_a_summary_and_writes_its_warnings(
+    own_checkout: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    arguments = ["--seeds", "3", "--from", str(RECORDED)]
+    for tables in (["1a", "5a"], ["5b", "21"]):
+        assert main(["report", *tables, *arguments]) == 0
+    warnings = [line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning")]
+    assert warnings
+
+    assert main(["report", "1a", "5a", "5b", "21", *arguments]) == 0
+    printed = capsys.readouterr()
+    assert printed.err, "a line of progress"
+    assert len(printed.out.splitlines()) < 10
+    assert mentions(printed.out, "table21", "warnings.txt")
+    (file,) = own_checkout.rglob("warnings.txt")
+    assert set(warnings) <= set(file.read_text().splitlines())

@@ -32,7 +32,7 @@ def read_rows(page: Path) -> str:
 @pytest.mark.usefixtures("real_laptop_profile")
 def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> None:
     assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
-    table = own_checkout / "tables" / "built" / "laptop-from-laptop" / "table5b.md"
+    table = own_checkout / "tables" / "built" / "laptop-3seeds-from-laptop" / "table5b.md"
     assert read_rows(table) in read_rows(CHECKOUT / "docs" / "quickstart.md")
 
 
@@ -49,21 +49,19 @@ def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> N
         for number in table.expected_numbers:
             assert number.status == "complete", name
 
-    shown = {key for table_spec in study.resolved.table_specs for key in table_spec.runs()}
+    three_seeds = harness.Study(["findings", "5b"], seeds=3).resolved.table_specs
+    shown = {key for table_spec in (*study.resolved.table_specs, *three_seeds) for key in table_spec.runs()}
     assert shown.issuperset(ResultsFile(RESULTS / "laptop.json.gz").keys()), "every recorded seed is shown"
     (findings,) = (path for path in report.files if path.name == "findings.csv")
     assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
 
 
 @pytest.mark.usefixtures("own_checkout")
-def test_a_report_from_a_file_shows_every_recorded_seed_unless_seeds_are_given() -> None:
-    tables = harness.Study(["1a", "21"], source=RECORDED).report().tables
-    assert {number.seeds for number in tables["1a"].expected_numbers} == {3}
-    mixed = tables["21"]
-    assert {(number.seeds, number.status) for number in mixed.expected_numbers} == {(1, "complete"), (3, "complete")}
-    names = mixed.layout.short_names([number.cell for number in mixed.expected_numbers if number.seeds == 3])
-    assert any(mentions(line, 3, *names) for line in mixed.layout.legend)
-    assert set(harness.results("1a", seeds=1, source=RECORDED)["seed"]) == {0}
+def test_a_report_from_a_file_shows_its_own_seeds_and_mentions_further_ones() -> None:
+    report = harness.Study("1a", source=RECORDED).report()
+    assert {number.seeds for number in report.tables["1a"].expected_numbers} == {1}
+    assert mentions(report.lines[-1], "--seeds 3", "--from")
+    assert set(harness.results("1a", seeds=3, source=RECORDED)["seed"]) == {0, 1, 2}
 
 
 def test_recorded_seeds_of_other_cells_do_not_make_a_finding_incomplete(own_checkout: Path) -> None:
@@ -78,7 +76,7 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
     """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
     scale = ["--profile", "cpu-evening", "--seeds", "1"]
     assert main(["report", "5b", "figurecollapse", *scale, "--from", str(RESULTS / "cpu-evening.json.gz")]) == 0
-    built = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
+    built = own_checkout / "tables" / "built" / "cpu-evening-1seed-from-cpu-evening"
     # the SVG file is left out, because it depends on the version of matplotlib
     for path in (*built.rglob("table5b.*"), built / "figurecollapse.csv"):
         assert path.read_bytes() == (RESULTS / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
@@ -93,7 +91,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     page = (RESULTS / "README.md").read_text()
 
     def read_column(table: str, column: str) -> dict[str, float]:
-        (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/supporting/{table}.details.csv")
+        (path,) = own_checkout.glob(f"**/*-from-cpu-evening/supporting/{table}.details.csv")
         rows = [row for row in csv.DictReader(path.read_text().splitlines()) if row["metric"] == "linear.top1"]
         return {row["cell"]: float(row[column]) for row in rows if row[column]}
 

@@ -33,9 +33,9 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
     write_record(cell_seed.encoder, "done", results={"pretrain.online_top1": 62.25})
     write_record(cell_seed.evaluation, "done", results={"linear_imagenet.top1": top1})
 
-    Study(CHECKOUT / "experiments" / "accept.yaml", profile="imagenet").report()
+    Study(CHECKOUT / "experiments" / "accept.yaml", profile="imagenet", replace=True).report()
 
-    table = tmp_path / "experiments" / "accept" / "imagenet" / "supporting" / "accept.details.csv"
+    table = tmp_path / "experiments" / "accept" / "supporting" / "accept.details.csv"
     row, online = csv.DictReader(table.read_text().splitlines())
     assert (float(row["ours"]), float(row["paper"]), row["verdict"]) == (top1, 61.5, verdict)
     assert (float(online["ours"]), float(online["paper"]), online["verdict"]) == (62.25, 62.0, "close")
@@ -81,4 +81,4 @@ def test_make_passes_on_command_line_variables_but_no_exported_profile(
         monkeypatch.delenv(inherited, raising=False)
     command = [*MAKE_DRY_RUN, "accept", *words.split()]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
-    assert printed.split() == f"exec .venv/bin/harness run experiments/accept.yaml {options}".split()
+    assert printed.split() == f"exec .venv/bin/harness run experiments/accept.yaml --replace {options}".split()

@@ -382,8 +382,8 @@ def test_a_mistake_in_a_dense_task_is_located(edit: Edit, name: str, old: str, n
         ("id: byol_segmentation", "id: byol_segmentation, evaluation: none", ["none", "seeds_of"]),
         (
             "id: byol_detection, evaluation: detection_voc, seeds: 1",
-            "id: byol_detection, evaluation: detection_voc, seeds: 6",
-            [5, 6],
+            "id: byol_detection, evaluation: detection_voc, seeds: 0",
+            [1, 0],
         ),
         ("seeds_of: evaluation", "seeds_of: evaluations", ["seeds_of", "evaluations", "encoder", "evaluation"]),
     ],

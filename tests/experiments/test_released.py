@@ -39,6 +39,6 @@ def test_an_edited_built_in_file_is_named_as_a_deviation(
 
 
 def test_a_comment_and_a_file_of_other_tables_are_no_deviation(edit: Edit) -> None:
-    edit("recipes/byol_r50_300ep.yaml", "epochs: 300", "epochs: 300 # as in the paper")
+    edit("recipes/byol_r50_300ep.yaml", "precision: bfloat16 ", "# a comment\nprecision: bfloat16 ")
     edit("tables/table5a.yaml", "recipe: byol_r50_300ep", "recipe: byol_r50_1000ep")
     assert all(one.at_paper_scale for one in expand_table("5b", "imagenet", seeds=1).cell_seeds)

@@ -16,7 +16,6 @@ from harness.study.stages import summarize_study
 from harness.study.study import Study
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
-from tests.support.sweeps import declare
 
 RUN_KEY = r"\b[0-9a-f]{16}\b"
 
@@ -71,9 +70,8 @@ def test_a_built_in_table_is_marked_only_if_it_is_scaled_down() -> None:
     assert read_values(Study("5b", cell="byol", profile="imagenet"))["batch_size"] == "4096"
 
 
-def test_a_saved_sweep_calls_its_rows_in_the_users_words() -> None:
-    declare(["sweep", "byol", "--grid", "ema_decay=0,0.9"])
-    first, second, *_ = map(run_title, Study("byol-tau").plan().todo)
+def test_a_sweep_calls_its_rows_in_the_users_words() -> None:
+    first, second, *_ = map(run_title, Study("byol", grid={"ema_decay": [0, 0.9]}).plan().todo)
     assert mentions(first, "BYOL", "ema_decay=0")
     assert mentions(second, "BYOL", "ema_decay=0.9")
 

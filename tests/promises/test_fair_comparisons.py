@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+import pandas as pd
 import pytest
 from scipy import stats
 
@@ -19,7 +20,7 @@ from harness.tracking.records import Record, RunsFolder
 from tests.support.messages import mentions
 from tests.support.public_commands import read_table, run_here, write_jpeg_digits
 from tests.support.recorded_runs import RECORDED
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare, expand_named, finish
 from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID
 
 pytestmark = pytest.mark.usefixtures("project")
@@ -68,6 +69,24 @@ def test_only_the_best_cell_shows_its_test_result(write_record: Callable[..., Re
     numbers = list_numbers("mine")
     assert [value for _, metric, value in numbers if metric == SHOWN_VALID] == [50.5, 70.5, 60.5, 80.5]
     assert [number for number in numbers if number[1] == SHOWN_TOP1] == [(high, SHOWN_TOP1, 81.5)]
+
+
+def test_the_final_table_of_a_comparison_has_each_methods_best_row_on_the_validation_split(
+    write_record: Callable[..., Record],
+) -> None:
+    declare(["sweep", "byol", "simclr", *RATES, "--seeds", "2", "--baseline", "simclr", "--name", "mine"])
+    byol_low, simclr_low, byol_high, simclr_high, _ = expand_named("mine").cells
+    final = Path("home/experiments/mine/mine.best.csv")
+    finish(write_record, "mine", {byol_low: 50.0, byol_high: 80.0, simclr_low: 70.0})
+    assert main(["report", "mine"]) == 0
+    assert not final.exists(), "SimCLR's other row may still win"
+
+    finish(write_record, "mine", {simclr_high: 60.0})
+    assert main(["report", "mine"]) == 0
+    rows = pd.read_csv(final).dropna(subset="top1")
+    assert rows[["lr", "top1"]].to_numpy().tolist() == [[0.4, 81.5], [0.2, 71.5]]
+    assert rows["top1_difference"].tolist()[0] == 10.0
+    assert expand_named("mine.best").runs().keys() < expand_named("mine").runs().keys()
 
 
 @pytest.mark.slow

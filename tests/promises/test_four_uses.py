@@ -32,7 +32,7 @@ from tests.support.public_commands import (
 pytestmark = pytest.mark.usefixtures("project")
 BARLOW = str(CHECKOUT / "examples/methods/barlow_twins.py")
 PAPER = r"""\documentclass{article}
-\usepackage{booktabs,amssymb,graphicx}
+\usepackage{adjustbox,amssymb,booktabs,threeparttable}
 \input{supporting/barlow.numbers}
 \begin{document}
 \input{barlow} \input{barlow.figure}
@@ -125,9 +125,11 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
         file.unlink()
     assert main(["report", "barlow"]) == 0
     endings = ("csv", "md", "tex", "svg", "png", "pdf", "figure.tex")
-    names = {f"barlow.{ending}" for ending in endings}
-    assert {path.name for path in folder.iterdir()} == {"experiment.yaml", "files", "index.html", "supporting", *names}
-    supporting = {"barlow.details.csv", "barlow.notes.md", "barlow.numbers.tex"}
+    saved = ("experiment.yaml", "files", "originals.json")
+    stems = ("barlow", "barlow.best")
+    names = {f"{stem}.{ending}" for stem in stems for ending in endings} | {"barlow.best.html"}
+    assert {path.name for path in folder.iterdir()} == {*saved, "index.html", "supporting", *names}
+    supporting = {f"{stem}.{ending}" for stem in stems for ending in ("details.csv", "notes.md", "numbers.tex")}
     assert {path.name for path in (folder / "supporting").iterdir()} == supporting
     macros = (folder / "supporting" / "barlow.numbers.tex").read_text()
     for cell in (barlow, simclr):

@@ -12,5 +12,5 @@ from tests.support.checkout import Checkout, csv_matches_golden
 
 def test_finished_runs_of_earlier_code_give_the_same_table(checkout: Checkout) -> None:
     assert main(["report", "table5b", "--seeds", "1"]) == 0
-    built = checkout.root / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv"
+    built = checkout.root / "tables" / "built" / "laptop-1seed" / "supporting" / "table5b.details.csv"
     assert csv_matches_golden(built, checkout.home / "table5b.csv")

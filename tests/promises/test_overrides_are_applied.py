@@ -257,9 +257,7 @@ def test_best_and_the_name_of_a_method_stand_for_winners(capsys: Capture) -> Non
     assert list(list_pretrainings("study", cell="best")) == [best]
     assert set(harness.results("study", baseline="best")["baseline"].dropna()) == {best}
 
-    notes = Path("home/experiments/study/supporting/study.notes.md").read_text()
-    edges = describe_edges(expand_table("study", "laptop"), winners)
-    assert [notes.count(edge) for edge in edges] == [1, 1], "both winners are at an edge of the grid"
+    assert not describe_edges(expand_table("study", "laptop"), winners), "one of two values is always at an edge"
     assert "predictor" in said.rpartition("|")[2], "SimCLR has none"
 
 

@@ -23,7 +23,7 @@ from tests.support.yaml_files import edit_yaml
 pytestmark = [pytest.mark.ray, pytest.mark.ffcv, pytest.mark.timeout(1200)]
 
 TABLE = ("table5b", "--seeds", "1")
-BUILT = "tables/built/laptop"
+BUILT = "tables/built/laptop-1seed"
 TOP1 = "linear.top1"
 COLLAPSING = "nopred_online_beta0"
 DIVERGING = "wild"
@@ -186,7 +186,7 @@ def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame, steps: in
 
 def check_a_repetition_runs_nothing(checkout: Checkout) -> None:
     records = read_files(checkout.home / "runs", "**/record.json")
-    assert len(records) == 9  # four pretraining runs, their probes, and the probe of the untrained encoder
+    assert len(records) == 8  # four pretraining runs, and probes of the untrained encoder and all but the diverged one
     repeated = checkout.harness("run", *TABLE, PYTHONPROFILEIMPORTTIME="1")
     assert repeated.returncode == 0, repeated.stdout + repeated.stderr[-2000:]
     assert read_files(checkout.home / "runs", "**/record.json") == records
@@ -203,7 +203,7 @@ def check_a_results_file_gives_the_same_table(checkout: Checkout, built: Path) -
     variables = {"HARNESS_HOME": str(nowhere), "MLFLOW_TRACKING_URI": "nonsense://"}
     run_command(checkout, "report", *TABLE, "--from", results, **variables, HARNESS_DATA=str(checkout.home / "data"))
     assert read_files(built) == before, "a report from a file must not replace the tables of this home"
-    rebuilt = read_files(built.with_name("laptop-from-results"))
+    rebuilt = read_files(built.with_name("laptop-1seed-from-results"))
     for files in (before, rebuilt):
         del files["supporting/table5b.notes.md"]  # the notes name the source
     assert rebuilt == before

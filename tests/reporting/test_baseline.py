@@ -47,7 +47,7 @@ def build(name: str = "5b", state: StateRule = always_done, **options: Any) -> T
 
 @pytest.mark.usefixtures("own_checkout")
 def test_a_report_ends_with_the_difference_the_collapses_and_the_files() -> None:
-    study = Study("5b", source=RECORDED)
+    study = Study("5b", seeds=3, source=RECORDED)
     frame = study.results().query("metric == 'linear.top1'")
     byol = frame[frame.cell == "byol"]
     simclr = frame[frame.cell == "simclr"]
@@ -196,7 +196,7 @@ def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_mentioned(tmp
     text = r"\input{table5b}"
     for macro in ("difference", "interval", "paperdifference", "std"):
         text += rf" \harness{macro}{{5b}}{{byol}}{{top1}} \harness{macro}{{5b}}{{pred_ema_beta1}}{{top1}}"
-    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb,graphicx}"
+    preamble = r"\documentclass[twocolumn]{article}\usepackage{adjustbox,amssymb,booktabs,threeparttable}"
     preamble += r"\input{supporting/table5b.numbers}"
     (tmp_path / "main.tex").write_text(rf"{preamble}\begin{{document}}{text}\end{{document}}")
     (warning,) = (line for line in compile_latex(tmp_path / "main.tex").log.splitlines() if "harness Warning" in line)

@@ -72,7 +72,7 @@ def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("outside_checkout")
 def test_swept_settings_come_first_under_their_short_names() -> None:
     frame = harness.results("byol", "simclr", grid={"objective.tau_base": [0, 0.9], "projector": [[8, 4]]})
-    assert list(frame.columns[:7]) == ["cell", "seed", "method", "tau", "projector", "metric", "value"]
+    assert list(frame.columns[:7]) == ["cell", "seed", "method", "tau", "projector", "experiment", "profile"]
     cells = frame.groupby(["tau", "projector"])["cell"].nunique()
     assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
 

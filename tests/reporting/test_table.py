@@ -206,7 +206,7 @@ def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -
 
 def _files(folder: Path) -> dict[str, bytes]:
     files = {path.name: path.read_bytes() for path in folder.rglob("*.*")}
-    assert len(files) == 10, "two views in three formats, details, macros, notes and the bibliography"
+    assert len(files) == 8, "two views in Markdown and LaTeX, the CSV file, details, macros and notes"
     return files
 
 

@@ -84,10 +84,11 @@ def test_a_link_in_an_output_folder_is_refused(
 
 
 def test_a_trusted_checkout_may_link_its_tables_to_another_folder(download: Path, thesis: Path) -> None:
-    write_results()
     copy_declarations(download)
+    assert main(["config", "trust"]) == 0
+    write_results()
     plant_link(download / BUILT, thesis)
-    assert (main(["config", "trust"]), main(REPORT.split())) == (0, 0)
+    assert main(REPORT.split()) == 0
     assert (thesis / "table5b.csv").is_file()
 
 

@@ -87,7 +87,7 @@ def install_nvidia_smi(folder: Path, monkeypatch: pytest.MonkeyPatch, gpu: str) 
 def _add_row(table: str, *encoders: str, **labels: str) -> str:
     """Save a table with rows for encoders, by default for `mine`, and return its id."""
     (experiment,) = Study(table, encoder=encoders or "mine", labels=labels).experiments
-    save_experiment(experiment, expand_experiment(experiment, "laptop"))
+    save_experiment(experiment, expand_experiment(experiment, experiment.profile))
     return experiment.id
 
 
@@ -110,9 +110,10 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
 
 
 def test_a_custom_row_is_written_with_the_paper_rows_to_separate_files(
-    finish: Finish, capfd: pytest.CaptureFixture[str]
+    finish: Finish, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check numbers, labels and formats, and that a number equal to the paper's gets a verdict only in BYOL's row."""
+    monkeypatch.setenv("PROFILE", "imagenet")
     table = _add_row("1a", "mine", "byol")
     scores = {"linear_imagenet.top1": 74.3, "linear_imagenet.top5": 91.6}
     key = finish(table, "imagenet", "custom.mine", scores)
@@ -176,9 +177,9 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     assert legend.count("mine") == 1, "the legend says once that the encoder is imported"
     assert "harness prepare imagenet" not in said
     folder = saved_file(complete_name("3-with-mine")).parent
-    rows = pd.read_csv(find_file(folder / "supporting", "table3-with-mine", "ours.csv"))
-    assert rows.query("Method == 'mine'").index.tolist() == [4, 10]
-    assert rows["Caltech-101"][[0, 4]].tolist() == [94.2, 91.2], "BYOL's quoted number is in the same column"
+    rows = pd.read_csv(find_file(folder, "table3-with-mine", "csv")).query("group == 'Caltech-101'")
+    assert rows.query("method == 'mine'")["mean_per_class"].tolist()[0] == 91.2
+    assert rows.query("method == 'BYOL'")["mean_per_class_paper"].tolist()[0] == 94.2
 
 
 @pytest.mark.soak

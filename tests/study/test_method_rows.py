@@ -58,7 +58,7 @@ def mine(tmp_path: Path) -> str:
 def _add_method(table: str, path: str) -> str:
     """Save a table with a row for a method, and return its id."""
     (experiment,) = Study(table, method=path).experiments
-    save_experiment(experiment, expand_experiment(experiment, "laptop"))
+    save_experiment(experiment, expand_experiment(experiment, experiment.profile))
     return experiment.id
 
 
@@ -210,8 +210,9 @@ def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> 
 
 
 def test_the_column_and_its_figure_show_the_methods_results(
-    mine: str, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+    mine: str, write_record: Callable[..., Record], capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("PROFILE", "imagenet")
     table = _add_method("16", mine)
     for cell, top1 in (("custom.mine_4096", 60.0), ("custom.mine_256", 57.5)):
         (cell_seed,) = expand_table(table, "imagenet", seeds=1, cell=cell).cell_seeds

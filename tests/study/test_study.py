@@ -139,8 +139,10 @@ def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
 def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     Path("copy.yaml").write_text("cells: [{id: a, set: {lr: 0.6, epochs: 150}}]")
     study = Study("copy.yaml", name="copy")
+    spec = pretrainings(study)["a"]
+    changes = ("optimizer.base_lr", 0.6, spec.optimizer.base_lr, "schedule.epochs", 150, spec.schedule.epochs)
     for notes in (study.plan().notes, study.report().tables["copy"].layout.notes):
-        assert any(mentions(note, "optimizer.base_lr", 0.6, 2.0, "schedule.epochs", 150, 20) for note in notes)
+        assert any(mentions(note, *changes) for note in notes)
     assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="overridden").plan().notes[0]
 
 

@@ -103,7 +103,7 @@ def test_only_reports_and_make_all_go_beyond_the_byol_tables(goal: str, target: 
 def test_a_profile_is_passed_only_if_the_user_has_set_it() -> None:
     assert "--profile" not in dry_run("report", "TABLES=other").stdout
     assert "--profile laptop" in dry_run("report", "TABLES=other", "PROFILE=laptop").stdout
-    assert "--profile cifar10" in dry_run("report", "TABLES=other", PROFILE="cifar10").stdout
+    assert "--profile" not in dry_run("report", "TABLES=other", PROFILE="cifar10").stdout, "it is only a default"
 
 
 def test_a_variable_is_not_refused_if_it_is_exported_or_another_target_uses_it() -> None:

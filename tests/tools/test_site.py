@@ -71,7 +71,7 @@ def test_the_reference_explains_every_option(
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
         if "(#harness-run)" in section:
             # for `run`, these belong to --submit and --dry-run
-            own = ["--gpu", "--gpus", "--runs"] if command == "plan" else []
+            own = {"plan": ["--gpu", "--gpus", "--runs"], "accept-code": ["--yes"]}.get(command, [])
             options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]

@@ -57,7 +57,7 @@ def finish(runs: RunsFolder, write_record: Callable[..., Record]) -> Finish:
 def reported(checkout: Path, source: str = "", name: str = "") -> tuple[str, str]:
     """Return the number and the status of BYOL in the csv of Table 5b."""
     assert main(["report", *TABLE, *(["--from", source] if source else [])]) == 0
-    with (checkout / "tables" / "built" / f"laptop{name}" / "supporting" / "table5b.details.csv").open() as file:
+    with (checkout / "tables" / "built" / f"laptop-1seed{name}" / "supporting" / "table5b.details.csv").open() as file:
         row = next(row for row in csv.DictReader(file) if (row["cell"], row["metric"]) == ("byol", "linear.top1"))
     return row["ours"][:4], row["status"]
 
@@ -74,7 +74,7 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
 
     assert reported(own_checkout) == ("", "outdated")
     assert "\n-- outdated" in capsys.readouterr().out
-    notes = (own_checkout / "tables" / "built" / "laptop" / "supporting" / "table5b.notes.md").read_text()
+    notes = (own_checkout / "tables" / "built" / "laptop-1seed" / "supporting" / "table5b.notes.md").read_text()
     assert any(mentions(line, "outdated", "byol", 0, 1) for line in notes.lower().splitlines())
     assert reported(own_checkout, f"sqlite:///{own_checkout}/home/mlflow.db", "-from-mlflow") == ("", "outdated")
     file = str(own_checkout / "all.json")

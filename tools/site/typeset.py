@@ -10,22 +10,19 @@ from pathlib import Path
 from PIL import Image, ImageOps
 
 from harness.core.paths import project_root
-from harness.reporting.paper import compile_pdf
+from harness.reporting.paper import PDFLATEX
 
-PROGRAMS = ("pdflatex", "bibtex", "pdftoppm")
+PROGRAMS = ("pdflatex", "pdftoppm")
 MARGIN_PX = 24
 DOCUMENT = r"""
 \documentclass{article}
 \usepackage[textwidth=4.9in]{geometry}
-\usepackage{amssymb,booktabs,graphicx}
+\usepackage{adjustbox,amssymb,booktabs,threeparttable}
 \usepackage[font=small,labelfont=bf,labelsep=period]{caption}
 \pagestyle{empty}
 \renewcommand{\thetable}{5b}
 \begin{document}
 \input{table5b}
-\clearpage
-\bibliographystyle{plain}
-\bibliography{harness}
 \end{document}
 """
 
@@ -35,9 +32,9 @@ def typeset_table(table: Path) -> Image.Image:
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         shutil.copy(table, folder)
-        shutil.copy(project_root() / "tables" / "references.bib", folder / "harness.bib")
         (folder / "picture.tex").write_text(DOCUMENT)
-        pdf = compile_pdf(folder / "picture.tex")
+        subprocess.run([*PDFLATEX, "picture.tex"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
+        pdf = folder / "picture.pdf"
         subprocess.run(["pdftoppm", "-r", "150", "-gray", "-singlefile", pdf, folder / "page"], check=True)
         page = Image.open(folder / "page.pgm")
         return ImageOps.expand(page.crop(ImageOps.invert(page).getbbox()), MARGIN_PX, fill="white")

@@ -9,6 +9,7 @@ import torch
 import yaml
 from safetensors.torch import load_file
 
+from harness import Study
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.table_spec import describe_size_differences
@@ -16,6 +17,7 @@ from harness.config.experiment.labels import UNTRAINED_TITLE
 from harness.core.paths import project_root
 from harness.models.resnet import ENCODERS
 from harness.planning.site import read_site
+from harness.reporting.formats.markdown import render_notes
 from harness.specs import pretraining_checks
 from harness.study.encoders.exporting import export_encoder
 from harness.study.encoders.importing import import_encoder
@@ -55,8 +57,7 @@ def check_printed_notes(expected: list[tuple[object, ...]], capsys: pytest.Captu
     capsys.readouterr()
     assert main(["plan", "mine"]) == 0
     planned = capsys.readouterr().out
-    assert main(["report", "mine"]) == 0
-    reported = (saved_file("mine").parent / "supporting" / "mine.notes.md").read_text()
+    reported = render_notes(Study("mine").report().tables["mine"])
     assert [(planned.count(note), reported.count(note)) for note in notes] == [(1, 1)] * len(notes)
 
 

@@ -215,7 +215,7 @@ def test_floats_fit_a_paper_in_one_column_and_in_two(tmp_path: Path, figures: Co
         write_drawing(reproduce(figure), tmp_path / "some folder")
     floats = "".join(rf"\input{{some folder/figure{figure}}}\ref{{fig:{figure}}}\clearpage" for figure in figures)
     for option in ("onecolumn", "twocolumn"):
-        preamble = rf"\documentclass[{option}]{{article}}\usepackage{{graphicx,amssymb}}"
+        preamble = rf"\documentclass[{option}]{{article}}\usepackage{{adjustbox,amssymb,booktabs,threeparttable}}"
         (tmp_path / f"{option}.tex").write_text(rf"{preamble}\begin{{document}}{floats}\end{{document}}")
         paper = compile_latex(tmp_path / f"{option}.tex", passes=2)
         assert len(re.findall("Requested size", paper.log)) == len(figures)

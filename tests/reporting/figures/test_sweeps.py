@@ -26,8 +26,10 @@ Write = Callable[..., Record]
 
 
 def draw(drawn_figures: list[Figure]) -> Figure:
+    """Return the figure of the sweep itself, which is drawn before the figure of its final table."""
+    earlier = len(drawn_figures)
     Study("mine").report()
-    return drawn_figures[-1]
+    return drawn_figures[earlier]
 
 
 def read_legend(figure: Figure) -> list[str]:

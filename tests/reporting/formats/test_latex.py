@@ -10,17 +10,13 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.reporting.formats.latex import (
-    LATEX_PACKAGES,
-    escape_latex,
-    name_cited_works,
-    render_latex,
-    render_number_macros,
-)
+from harness.reporting.formats.citations import name_cited_works
+from harness.reporting.formats.latex import LATEX_PACKAGES, escape_latex, render_latex, render_number_macros
 from harness.reporting.formats.table_files import write_table
 from harness.reporting.layouts.table_layout import TableRow, cells_by_group, table_layout_ids
 from harness.reporting.table import Table, take_papers_shape
 from tests.reporting.conftest import TOP1, layout_of
+from tests.support import CHECKOUT
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
 from tests.support.messages import mentions, raises_naming
 from tests.support.tiers import soak_except
@@ -33,12 +29,10 @@ TEXT_WIDTH = 345
 SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § Δ ≈ ≠ ² ✓ 1e-06'
 
 
-def compile_paper(
-    folder: Path, body: str, options: str = "", packages: str = LATEX_PACKAGES, passes: int = 1, check: bool = True
-) -> CompiledDocument:
-    preamble = f"\\documentclass[{options}]{{article}}\\usepackage{{{packages}}}"
+def compile_paper(folder: Path, body: str, options: str = "", passes: int = 1, check: bool = True) -> CompiledDocument:
+    preamble = f"\\documentclass[{options}]{{article}}\\usepackage{{{LATEX_PACKAGES}}}"
     (folder / "main.tex").write_text(f"{preamble}\n\\begin{{document}}\n{body}\n\\end{{document}}\n")
-    return compile_latex(folder / "main.tex", passes, bibtex="\\bibliography{" in body, check=check)
+    return compile_latex(folder / "main.tex", passes, check=check)
 
 
 def read_rows(latex: str) -> list[list[str]]:
@@ -53,6 +47,13 @@ def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Tab
     rows = tuple({**row, "cell": "byol"} for row in labels)
     layout = replace(table.layout, table=name, name=f"table{name}", columns=columns, rows=rows)
     return replace(table, layout=layout, numbers={("byol", TOP1): table.numbers["byol", TOP1]})
+
+
+@pytest.mark.parametrize("name", soak_except(table_layout_ids(), "1a", "5b", "16"))
+def test_a_table_is_one_plain_tabular_without_macro_programming(example_table: Build, name: str) -> None:
+    latex = render_latex(example_table(name, "partial"))
+    assert not re.search(r"\\(def|newcommand|if\w+|csname|\w*box\b|cite|harness)", latex)
+    assert latex.count("\\begin{tabular}") == latex.count("\\begin{threeparttable}") == 1
 
 
 def test_our_numbers_alone_have_the_papers_shape(example_table: Build) -> None:
@@ -146,20 +147,18 @@ def test_quoted_methods_are_cited(name: str) -> None:
 
 @pytest.mark.browser
 @needs_pdflatex
-def test_a_wide_table_takes_both_columns_and_citations_resolve(example_table: Build, tmp_path: Path) -> None:
+def test_a_wide_table_takes_both_columns_and_needs_no_bibliography(example_table: Build, tmp_path: Path) -> None:
     for name in ("1a", "12"):
         write_table(example_table(name, "complete"), tmp_path / "some folder")
     body = (
         "\\AddToHook{env/table/begin}{\\typeout{TAKES one}}\\AddToHook{env/table*/begin}{\\typeout{TAKES both}}"
         "\\input{some folder/table1a}\\input{some folder/table12}\\ref{tab:12}"
-        "\\bibliographystyle{plainnat}\\bibliography{harness}"
     )
-    (tmp_path / "some folder" / "supporting" / "harness.bib").rename(tmp_path / "harness.bib")
-    paper = compile_paper(tmp_path, body, "twocolumn", f"{LATEX_PACKAGES},natbib", passes=3)
+    paper = compile_paper(tmp_path, body, "twocolumn", passes=2)
     assert re.findall(r"TAKES (\w+)", paper.log) == ["one", "both"]
     assert "undefined" not in paper.log
     assert not paper.overfull
-    assert "harness:misra2019" in (tmp_path / "main.bbl").read_text()
+    assert "PIRL (Misra and van der Maaten 2019)" in (tmp_path / "some folder" / "table1a.tex").read_text()
 
 
 def test_macros_take_the_stored_and_the_shown_name_of_a_metric(table: Build) -> None:
@@ -224,10 +223,9 @@ def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
 @pytest.mark.soak
 @pytest.mark.browser
 @needs_pdflatex
-def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
+def test_the_macros_leave_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
     write_table(table(), tmp_path)
-    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 "
-    body += "@\\input supporting/table5b.numbers \\input table5b @"
+    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 @\\input supporting/table5b.numbers @"
     _, between, _ = re.split(r"\\OT1/\S+ @\n", compile_paper(tmp_path, body).log)
     assert "\\glue" not in between
 
@@ -254,7 +252,8 @@ def typeset_notes(table: Table, folder: Path, preamble: str = "") -> str:
 def test_each_note_begins_at_the_left_edge_of_the_table_and_has_its_width(table: Build, tmp_path: Path) -> None:
     log = typeset_notes(table(), tmp_path)
     (edge,) = map(int, re.findall(r"TABLE AT (\d+)", log))
-    assert list(map(int, re.findall(r"NOTE AT (\d+)", log))) == pytest.approx([edge, edge], abs=POINT)
+    first, second = map(int, re.findall(r"NOTE AT (\d+)", log))
+    assert edge <= first == second <= edge + 4 * POINT, "between the rule's end and the first column's text"
     (width,) = set(re.findall(r"NOTE WIDTH ([\d.]+)pt", log))
     margin = (TEXT_WIDTH - float(width)) / 2  # the table is centred
     assert edge / POINT == pytest.approx(TEXT_LEFT + margin, abs=1)
@@ -264,6 +263,7 @@ def test_each_note_begins_at_the_left_edge_of_the_table_and_has_its_width(table:
 @pytest.mark.browser
 @needs_pdflatex
 def test_an_author_can_leave_out_the_notes_without_editing_the_table(table: Build, tmp_path: Path) -> None:
-    log = typeset_notes(table(), tmp_path, r"\def\harnessnonotes{}")
+    (line,) = re.findall(r"`(\\RenewDocumentEnvironment.*?)`", (CHECKOUT / "docs" / "paper.md").read_text())
+    log = typeset_notes(table(), tmp_path, line)
     assert "TABLE AT" in log
     assert "NOTE" not in log

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import json
 import os
 import re
 import runpy
@@ -50,11 +51,16 @@ def read_csv(table: Table) -> pd.DataFrame:
 
 
 def read_markdown(table: Table) -> list[list[str]]:
-    """Return the headings and the rows, without bold type and escapes, and with subscripts as in CSV files."""
+    """Return the headings and the rows, without bold type and escapes, and with plain subscripts."""
     text = re.sub(r"<sub>(\w+)</sub>", r"_\1", render_markdown(table))
     lines = [line for line in text.splitlines() if line.startswith("|")]
     del lines[1]
     return [[re.sub(r"(?<!\\)\*\*|\\", "", cell).strip() for cell in line.split("|")[1:-1]] for line in lines]
+
+
+def read_texts(table: Table) -> pd.DataFrame:
+    headings, *rows = read_markdown(table)
+    return pd.DataFrame(rows, columns=headings)
 
 
 # a plain table, a pivoted one, one with groups of columns and replaced labels, one with losses, and one without runs
@@ -63,66 +69,68 @@ SHAPES = [("5b", "imagenet"), ("3", "imagenet"), ("16", "laptop"), ("raft1", "la
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "profile"), soak_except(product(table_layout_ids(), ["imagenet", "laptop"]), *SHAPES))
-def test_the_three_formats_of_each_view_are_one_table(example_table: Build, name: str, profile: str) -> None:
+def test_markdown_and_latex_have_the_same_rows(example_table: Build, name: str, profile: str) -> None:
     beside = example_table(name, "partial", profile)
     for view in (beside, take_papers_shape(beside)):
-        headings, *rows = read_markdown(view)
-        frame = read_csv(view)
-        assert [column for column in frame if not column.endswith((" ±", " signs"))] == headings
-        for heading, texts in zip(headings, zip(*rows, strict=True), strict=True):
-            for text, value in zip(texts, frame[heading], strict=True):
-                if number := re.fullmatch(r"(-?\d+\.(\d+))([ *].*)?", text):
-                    assert value == pytest.approx(float(number[1]), abs=0.51 * 10 ** -len(number[2]))
+        _, *rows = read_markdown(view)
         (body,) = re.findall(r"\\midrule(.*?)\\bottomrule", render_latex(view), re.DOTALL)
         assert len([line for line in body.splitlines() if " & " in line]) == len(rows)
 
 
-@pytest.mark.parametrize("name", soak_except(["3", "8", "13"], "3"))
-def test_a_pivoted_table_has_each_number_once(example_table: Build, name: str) -> None:
+@pytest.mark.parametrize("name", soak_except(table_layout_ids(), "3", "4a", "raft1"))
+def test_the_csv_has_each_number_once(example_table: Build, name: str) -> None:
     table = example_table(name, "complete")
     frame = read_csv(table)
-    ours = frame.filter(regex="ours$").melt()["value"].dropna()
-    published = frame.filter(regex="paper$").melt()["value"].dropna()
-    assert sorted(ours) == pytest.approx(sorted(number.ours or 0 for number in table.expected_numbers))
-    assert sorted(published) == sorted(number.paper.mean for number in table.numbers.values() if number.paper)
+    published = frame.filter(regex="_paper$")
+    ours = frame[[column.removesuffix("_paper") for column in published]]
+    numbers = [number for number in table.numbers.values() if not table.layout.is_diagnostic(number.metric)]
+    assert sorted(ours.melt()["value"].dropna()) == pytest.approx(sorted(n.ours for n in numbers if n.ours is not None))
+    assert sorted(published.melt()["value"].dropna()) == sorted(number.paper.mean for number in numbers if number.paper)
 
 
-def test_the_datasets_of_a_wide_table_are_rows_beside_the_papers_numbers(example_table: Build) -> None:
+@pytest.mark.parametrize("name", soak_except(table_layout_ids(), "5b", "16"))
+def test_csv_files_have_the_same_plain_columns_at_every_profile_and_for_any_results(
+    example_table: Build, name: str
+) -> None:
+    tables = [example_table(name, *case) for case in product(["none", "partial", "complete"], ["imagenet", "laptop"])]
+    for render in (render_csv, render_details):
+        (header,) = {render(table).partition("\n")[0] for table in tables}
+        assert re.fullmatch(r"[a-z0-9_,]+", header)
+
+
+def test_the_csv_of_a_wide_table_has_a_row_for_each_method_and_dataset(example_table: Build) -> None:
     table = example_table("3", "complete")
-    cars = read_csv(table).set_index(["Protocol", "Dataset"]).loc["Fine-tuned", "Cars"]
-    assert (cars["BYOL, paper"], cars["SimCLR, paper"]) == (91.6, 91.3)
-    assert cars["BYOL, ours"] == pytest.approx(table.numbers["finetune_byol_cars", "transfer.top1"].ours)
-    assert "Cars" in read_csv(take_papers_shape(table))
+    cars = read_csv(table).set_index("cell").loc["finetune_byol_cars"]
+    assert (cars["group"], cars["top1_paper"]) == ("Cars", 91.6)
+    assert cars["top1"] == pytest.approx(table.numbers["finetune_byol_cars", "transfer.top1"].ours)
 
 
 @pytest.mark.slow
 def test_rows_of_datasets_name_the_data_that_a_profile_replaces(example_table: Build) -> None:
-    frame = read_csv(example_table("13", "none", "laptop"))
-    ours = dict(frame.iloc[:, :2].to_numpy())  # the paper's dataset and ours
+    headings, *rows = read_markdown(example_table("13", "none", "laptop"))
+    ours = {row[0]: row[1] for row in rows}  # the paper's dataset and ours
     assert ours["ImageNet"] == "digits"
     assert ours["Cars"] == ours["Pets"] != "digits", "all synthetic datasets have one title"
-    assert any(mentions(column, "BYOL", "ImageNet", "digits") for column in frame)
+    assert any(mentions(heading, "BYOL", "ImageNet", "digits") for heading in headings)
 
 
-def test_the_csv_has_spreads_and_signs_in_columns_of_their_own(table: Build) -> None:
-    rows = read_csv(table()).set_index("Method")
-    assert rows.loc["BYOL + negatives"].dropna().to_dict() == {
-        "Predictor": True,
-        "Target network": True,
-        "β": 1,
-        "Top-1, ours": 70.5,
-        "Top-1, ours ±": 0.5,
-        "Top-1, paper": 70.9,
-    }
-    assert rows["Top-1, ours signs"][["SimCLR + target", "BYOL w/o target"]].tolist() == ["(2/3)", "†"]
+def test_the_csv_has_words_and_counts_instead_of_signs(table: Build) -> None:
+    rows = read_csv(table()).set_index("name")
+    columns = ["predictor", "beta", "top1", "top1_half_range", "top1_paper", "seeds", "status", "collapsed"]
+    assert rows.loc["BYOL + negatives", columns].tolist() == [True, 1, 70.5, 0.5, 70.9, 3, "complete", 0]
+    assert rows.loc["SimCLR + target", ["seeds", "status"]].tolist() == [2, "partial"]
+    assert rows.loc["BYOL w/o target", "collapsed"] == 3
 
 
-def test_words_stay_out_of_a_column_of_numbers_and_are_no_formulas(table: Build) -> None:
+def test_the_label_of_the_untrained_encoder_stays_out_of_a_column_of_numbers(example_table: Build) -> None:
+    assert read_csv(example_table("5b", "none", "laptop"))["beta"].sum() == 4
+
+
+def test_a_label_is_no_formula(table: Build) -> None:
     made = table()
     first, *others = made.layout.rows
     rows = read_csv(replace(made, layout=replace(made.layout, rows=({**first, "beta": "=1+1"}, *others))))
-    assert rows["β"].sum() == 4
-    assert rows["β text"].dropna().tolist() == ["'=1+1"]
+    assert rows["beta"][0] == "'=1+1"
 
 
 @pytest.mark.slow
@@ -146,19 +154,20 @@ def test_the_documented_lines_plot_table_16(
 
 def test_quoted_rows_stand_among_ours_with_a_sign_and_a_citation(example_table: Build) -> None:
     view = take_papers_shape(example_table("1b", "complete"))
-    rows = read_csv(view)
-    quoted = rows[rows["Top-1 signs"] == "*"]
-    assert quoted["Top-1"].tolist() == [74.2, 70.6, 71.5, 68.6, 76.5]
+    rows = read_texts(view)
+    quoted = rows[rows["Top-1"].str.endswith("*")]
+    assert quoted["Top-1"].tolist() == ["74.2*", "70.6*", "71.5*", "68.6*", "76.5*"]
     assert rows.drop(quoted.index)["Method"].tolist() == ["BYOL"] * 3
     assert "CPC v2 (Hénaff et al. 2019)" in render_markdown(view)
-    assert "harness:henaff2019" in render_latex(view)
+    assert "CPC v2 (H\\'{e}naff et al. 2019)" in render_latex(view)
 
 
 @pytest.mark.parametrize(("name", "quoted", "run"), [("1a", "PIRL", "SimCLR"), ("8", "MaxUp", "Supervised")])
 def test_a_row_that_we_have_run_is_not_cited(example_table: Build, name: str, quoted: str, run: str) -> None:
     latex = render_latex(take_papers_shape(example_table(name, "complete")))
-    assert f"{quoted}\\harnesscite" in latex
-    assert f"{run}\\harnesscite" not in latex
+    (sources,) = re.findall(r"Sources: .*", latex)
+    assert f"{quoted} (" in sources
+    assert f"{run} (" not in sources
 
 
 def test_a_quoted_number_can_be_the_best(example_table: Build) -> None:
@@ -171,23 +180,23 @@ def test_a_quoted_number_can_be_the_best(example_table: Build) -> None:
 @pytest.mark.parametrize("profile", ["laptop", "imagenet-short"])
 def test_nothing_is_quoted_beside_runs_with_another_protocol(example_table: Build, profile: str) -> None:
     view = take_papers_shape(example_table("1a", "complete", profile))
-    assert read_csv(view)["Method"].tolist() == ["SimCLR", "BYOL"]
-    assert "cite" not in render_latex(view)
+    assert read_texts(view)["Method"].tolist() == ["SimCLR", "BYOL"]
+    assert "et al." not in render_latex(view)
 
 
 def test_nothing_is_quoted_in_the_column_of_a_dataset_that_differs(example_table: Build) -> None:
     table = example_table("3", "complete")
     place = ("linear_byol_cars", "transfer.top1")
     numbers = table.numbers | {place: replace(table.numbers[place], at_paper_scale=False)}
-    quoted = read_csv(take_papers_shape(replace(table, numbers=numbers))).query("Method == 'SimCLR'")
-    assert quoted["Cars"].isna().all()
-    assert quoted["Pets"].tolist() == [83.6, 89.2]
+    quoted = read_texts(take_papers_shape(replace(table, numbers=numbers))).query("Method == 'SimCLR'")
+    assert quoted["Cars"].tolist() == ["", ""]
+    assert quoted["Pets"].tolist() == ["83.6*", "89.2*"]
 
 
 def test_the_second_view_goes_with_the_published_numbers(table: Build, tmp_path: Path) -> None:
     made = table()
     write_table(made, tmp_path)
-    assert len(list(tmp_path.rglob("*.ours.*"))) == 3
+    assert len(list(tmp_path.rglob("*.ours.*"))) == 2
     write_table(replace(made, layout=replace(made.layout, paper_table="", paper={})), tmp_path)
     assert not list(tmp_path.rglob("*.ours.*"))
 
@@ -199,9 +208,10 @@ def _rows(table: Table) -> list[dict[str, str]]:
 def test_the_details_have_each_seed_and_the_settings_that_vary(table: Build) -> None:
     row = _rows(table())[2]
     assert row["name"] == "SimCLR + target"
-    assert [row[f"seed_{seed}"] for seed in range(3)] == ["70.7", "", "70.8"]
-    assert (row["objective.beta"], row["objective.target"]) == ("1.0", "ema")
-    assert "schedule.epochs" not in row
+    assert json.loads(row["by_seed"]) == {"0": 70.7, "2": 70.8}
+    settings = json.loads(row["settings"])
+    assert (settings["objective.beta"], settings["objective.target"]) == (1.0, "ema")
+    assert "schedule.epochs" not in settings
 
 
 def test_the_details_have_means_ranges_intervals_and_keys_in_the_papers_order(table: Build) -> None:
@@ -227,9 +237,9 @@ def test_toy_data_is_not_compared(table: Build) -> None:
 @pytest.mark.slow
 def test_the_details_have_the_settings_of_the_profile_and_equal_rows(example_table: Build) -> None:
     rows = {row["cell"]: row for row in _rows(example_table("9", "none", "laptop"))}
-    assert rows["byol_152x3"]["model.width"] == "2"
+    assert json.loads(rows["byol_152x3"]["settings"])["model.width"] == 2
     batches = {row["cell"]: row for row in _rows(example_table("16", "none", "laptop"))}
-    assert batches["byol_128"]["schedule.bn_batch_size"] == "4"
+    assert json.loads(batches["byol_128"]["settings"])["schedule.bn_batch_size"] == 4
     assert (batches["byol_128"]["equal_to"], batches["byol_256"]["equal_to"]) == ("byol_64", "")
     views = {row["cell"]: row["equal_to"] for row in _rows(example_table("17", "none", "laptop"))}
     assert views["byol_crop_only"] == "byol_crop_and_flip_only byol_crop_and_blur_only"

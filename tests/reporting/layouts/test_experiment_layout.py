@@ -115,8 +115,8 @@ def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write_reco
     assert (rows, "0.3" in first, "0.1" in second) == ("β", True, True)
     assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], [UNTRAINED_TITLE, "10.0", "10.0"]]
     assert "**71.0**" in Path("experiments/mine/mine.md").read_text()
-    frame = pd.read_csv("experiments/mine/mine.csv").set_index("β")
-    assert frame.loc[1, [first, second]].tolist() == [61, 51]
+    frame = pd.read_csv("experiments/mine/mine.csv").query("beta == 1")
+    assert frame["top1"].tolist() == [61, 51]
 
 
 @pytest.mark.usefixtures("drawn_figures")
@@ -230,7 +230,7 @@ def test_labels_change_no_run(write_record: Callable[..., Record]) -> None:
 def test_a_report_saves_its_labels_and_caption_only_with_replace(write_record: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU, "--label", "untrained=Random"])
     finish(write_record, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
-    command = ["report", *SWEEP[1:], *TAU, "--label", "tau=Decay", "--caption", "Slow."]
+    command = ["report", "mine", "--label", "tau=Decay", "--caption", "Slow."]
     before = report_rows()
     assert main([*command, "--test", "all"]) == 0
     assert report_rows() == before

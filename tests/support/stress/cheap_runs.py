@@ -18,6 +18,7 @@ from harness.core.paths import PACKAGE_FOLDER
 from harness.core.sources import read_sources
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
+from harness.execution.snapshot_writer import choose_epochs
 from harness.models.encoder import Encoder
 from harness.models.interop.backbones import build_initial_backbone
 from harness.models.tensor_files import tensors_sha256
@@ -62,7 +63,8 @@ class CheapRuns:
         if not checkpoint.exists():
             initial = tensors_sha256(encoder.state_dict()) if spec.model.weights else ""
             state = self._train_half(run, spec, encoder, initial)
-            for epoch in run.context.snapshot_epochs.get(run.record.key, ()):
+            requested = run.context.snapshot_epochs.get(run.record.key)
+            for epoch in choose_epochs(run.folder, requested):
                 save_encoder(snapshot_file(run.folder, epoch), encoder)
             checkpoint.parent.mkdir(exist_ok=True)
             checkpoint.write_text(state)

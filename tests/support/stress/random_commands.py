@@ -384,7 +384,7 @@ class RandomCommands:
             assert (row.seeds, row.ours) == (len(seeds), pytest.approx(seeds["value"].mean(), abs=0.01))
 
     def report_best(self, target: Target) -> None:
-        """Check that the caption of a search's final table does not reach the table of its trials."""
+        """Check that the caption of a final table does not reach the table of its trials."""
         final = self.model.workspace.root / target.folder / f"{target.name}.best.tex"
         caption = next(self.captions)
         with self.model.check_step([target]):

@@ -58,7 +58,7 @@ def _outcome(checkout: Checkout) -> dict[str, Any]:
     """Return all results of a sweep: the table, and every record and curve by key."""
     runs = RunsFolder(checkout.home / "runs")
     told: dict[str, Any] = {
-        "table": (checkout.root / "tables" / "built" / "laptop" / "supporting" / "table5b.details.csv").read_text()
+        "table": (checkout.root / "tables/built/laptop-1seed/supporting/table5b.details.csv").read_text()
     }
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         record = runs.read(key)

@@ -14,7 +14,6 @@ OTHER_PROFILE = "short"
 PROFILES = (DEFAULT_PROFILE, OTHER_PROFILE)
 _BUILT = "tables/built"
 _FOLDERS = (_BUILT, "home/experiments")
-_SHARED_FILES = ("harness.bib",)
 _TABLE_SUFFIXES = (".csv", ".md", ".tex")
 
 Files = dict[Path, bytes]  # by their path in the checkout
@@ -46,7 +45,7 @@ def read_files(workspace: Workspace) -> Files:
         for file in (workspace.root / folder).rglob("*"):
             path = file.relative_to(workspace.root)
             is_hidden = any(part.startswith(".") for part in path.parts)
-            if file.is_file() and not is_hidden and file.name not in _SHARED_FILES:
+            if file.is_file() and not is_hidden:
                 files[path] = file.read_bytes()
     return files
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
+import pandas as pd
 import pytest
 from mlflow import MlflowClient
 from mlflow.entities import Run, ViewType
@@ -86,13 +87,13 @@ def test_a_redefined_sweep_keeps_its_earlier_rows_out_of_sight(store: str) -> No
     ids = {row.info.run_id for row in list_rows(store)}
     write_sweep((0.3, 0.4))
     assert main(REPORT) == 0
-    assert list_scores(list_rows(store)) == [10, 20, 30, 40]
+    assert list_scores(list_rows(store)) == [10, 10, 20, 20, 30, 40], "the former sweep has its own experiment too"
     assert list_shown_scores(store) == read_scores(store) == [30, 40]
 
     write_sweep((0.1, 0.3), finished=False)
     assert main(REPORT) == 0
     assert list_shown_scores(store) == read_scores(store) == [10, 30]
-    assert len(list_rows(store)) == 4
+    assert len(list_rows(store)) == 4 + 2 + 2, "this name's rows, and those of the two former sweeps"
     assert ids < {row.info.run_id for row in list_rows(store)}
 
 
@@ -148,8 +149,8 @@ def test_a_repeated_run_hides_its_old_row_in_other_experiments(is_live: bool, st
     declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,0.3", "--name", "other"])
     other = harness.Study("other")
     shared = next(one for one in other.resolved.table_specs[0].cell_seeds if one.pretraining)
-    shutil.rmtree(other.site.runs.run_folder(shared.evaluation_key))
-    background = BackgroundSync(other.site, other.plan().plan, {shared.evaluation_key})
+    shutil.rmtree(other.resolved.site.runs.run_folder(shared.evaluation_key))
+    background = BackgroundSync(other.resolved.site, other.plan().plan, {shared.evaluation_key})
     repeat_evaluation(shared, 97.4)
     if is_live:
         background.send()
@@ -234,9 +235,8 @@ def test_copying_an_old_folder_does_not_make_it_the_newest(
     old = shutil.copytree(site.home, own_checkout / "old")
 
     if change == "definition":
-        write_sweep((0.3, 0.4))
-    else:
-        repeat_evaluation(first, 97.4)
+        first = write_sweep((0.3, 0.4)).cell_seeds[0]
+    repeat_evaluation(first, 97.4)  # it is the newest run
     assert main(["report", name]) == 0
     expected = harness.results(name)
 
@@ -244,7 +244,7 @@ def test_copying_an_old_folder_does_not_make_it_the_newest(
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout / "copy"))
     assert main(["report", name]) == 0
     assert not harness.results(name).equals(expected)
-    assert harness.results(name, source=store).equals(expected)
+    pd.testing.assert_frame_equal(harness.results(name, source=store), expected)
 
 
 @pytest.mark.soak
