@@ -60,7 +60,7 @@ def export(address: str, profile: str | None, form: str, out: Path | None, seed:
     file = out or Path("results.json.gz")
     runs = pluralize(export_results(file), "run")
     size = file.stat().st_size / 1e6
-    print_line(f"{runs} in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
+    print_line(f"{runs} in {file}, {size:.1f} MB; `harness report NAME --from {file}` rebuilds a table")
     return 0
 
 

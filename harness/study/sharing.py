@@ -74,8 +74,8 @@ def export_results(file: Path) -> int:
     if not keys:
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to your results directory")
     definitions = pack_definitions(saved_names())
-    _refuse_other_archive(file, keys, definitions)
     results = read_results(site.runs, keys, warn=print_notice)
+    _refuse_other_archive(file, results, definitions)
     for key in keys:
         if results.record(key) is not None:
             continue
@@ -88,13 +88,17 @@ def export_results(file: Path) -> int:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
 
 
-def _refuse_other_archive(file: Path, keys: Collection[str], names: Collection[str]) -> None:
-    """Raise ConfigError if an export would replace a results file that has runs or experiments besides these."""
+def _refuse_other_archive(file: Path, results: Results, names: Collection[str]) -> None:
+    """Raise ConfigError if an export would replace a results file that has other results or experiments."""
     try:
         archive = ResultsFile(file)
     except ConfigError:  # there is none, or it is damaged
         return
-    runs = set(archive.keys()).difference(keys)
+    runs = []
+    for theirs in archive.list_records(archive.keys()):
+        ours = results.record(theirs.key)
+        if ours is None or (theirs.state == "done" and theirs.started_unix_s != ours.started_unix_s):
+            runs.append(theirs.key)
     lost = [pluralize(len(runs), "run")] if runs else []
     lost += [f"the experiment {escape_controls(name)}" for name in archive.definitions() if name not in names]
     if lost:

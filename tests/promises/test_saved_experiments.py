@@ -414,3 +414,12 @@ def test_status_lists_what_was_run(workspace: Workspace, cheap_runs: CheapRuns) 
     assert f"harness {SWEEP}" in workspace.do("status mine").output
     workspace.do("clean mine --yes")
     assert ("mine", "laptop") not in read_states(workspace)
+
+
+def test_an_export_does_not_overwrite_other_results_of_the_same_runs(workspace: Workspace, data: Path) -> None:
+    workspace.do("run byol --name mine")
+    workspace.do("export results")
+    workspace.do("export results")
+    other = Workspace(workspace.root.with_name("other"), data / "digits")
+    other.do("run byol --name mine")
+    assert mentions(other.do("export results", code=2).warnings, "results.json.gz", "--out")
