@@ -176,6 +176,8 @@ class Table:
         planned = [number for number in self.numbers.values() if number.seeds_required]
         if planned and not any(number.values or number.diverged for number in planned):
             facts = "no results yet"
+            if self.layout.has_paper and self.scale_note and not self.is_toy:
+                return _describe_changed_setup(self, f"{self.scale_note}; {facts}")
         elif self.layout.shows_paper and (self.is_toy or (self.layout.has_paper and self.scale_note)):
             return _describe_changed_setup(self, facts)
         if not facts:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 import yaml
 
+from harness import Study
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.released import RELEASED_FILE, hash_settings
 from harness.reporting.replacements import describe_scale
@@ -42,3 +43,10 @@ def test_a_comment_and_a_file_of_other_tables_are_no_deviation(edit: Edit) -> No
     edit("recipes/byol_r50_300ep.yaml", "precision: bfloat16 ", "# a comment\nprecision: bfloat16 ")
     edit("tables/table5a.yaml", "recipe: byol_r50_300ep", "recipe: byol_r50_1000ep")
     assert all(one.at_paper_scale for one in expand_table("5b", "imagenet", seeds=1).cell_seeds)
+
+
+@pytest.mark.usefixtures("without_mlflow")
+def test_a_table_without_results_names_the_edit_too(edit: Edit) -> None:
+    edit("recipes/byol_r50_300ep.yaml", "epochs: 300", "epochs: 100")
+    caption = Study("5b", profile="imagenet").report().tables["5b"].caption
+    assert mentions(caption, "100 epochs", "byol_r50_300ep.yaml")
