@@ -86,6 +86,10 @@ def resolve(
     # 2. Import the inputs. This can take minutes, so it waits until it is clear that some target can use them.
     changes, words = use_full_names(changes, bases, shorthands or {})
     final = _find_final_table(targets, changes)
+    for base in bases:
+        if base.name + FINAL_SUFFIX in targets and _set_scale(base, profile) != base:
+            problem = f"{base.name}{FINAL_SUFFIX} follows from its trials, so it has their profile and precision"
+            raise ConfigError(problem, f"to change the runs, name {base.name}")
     fitting = _list_fitting_targets(bases, changes, refusals)
     if everything or "tables" in targets:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
@@ -221,6 +225,8 @@ def _set_scale(experiment: Experiment, profile: str) -> Experiment:
     """Return an experiment that states its profile and its precision, but only if they affect its runs."""
     stated = "" if experiment.values == "recipe" else profile
     chosen = replace(experiment, profile=stated, precision=choose_precision(experiment.precision))
+    if chosen == experiment and experiment.origin.was_saved:  # it may have been edited by hand
+        return experiment
     usual = replace(chosen, precision=DEFAULT_PRECISION)
     if chosen == usual or not usual.has_runs:
         return usual

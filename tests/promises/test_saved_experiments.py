@@ -423,3 +423,15 @@ def test_an_export_does_not_overwrite_other_results_of_the_same_runs(workspace: 
     other = Workspace(workspace.root.with_name("other"), data / "digits")
     other.do("run byol --name mine")
     assert mentions(other.do("export results", code=2).warnings, "results.json.gz", "--out")
+
+
+def test_a_final_table_refuses_another_profile(workspace: Workspace) -> None:
+    workspace.do("search byol --over lr=0.1,0.2 --seeds 1 --name tuned --debug")
+    assert mentions(workspace.do("run tuned.best --profile cpu-evening --replace", code=2).warnings, "tuned.best")
+
+
+@pytest.mark.parametrize("text", ["methods: [byol]\nprecision: float16", "extends: table5b\nset: {epochs: 2}"])
+def test_a_saved_file_runs_as_it_was_edited(workspace: Workspace, text: str) -> None:
+    workspace.do("run byol --name mine")
+    (workspace.home / "experiments/mine/experiment.yaml").write_text(f"profile: laptop\n{text}\n")
+    workspace.do("run mine --cell byol")

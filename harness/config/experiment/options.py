@@ -203,7 +203,7 @@ def _choose_seeds(experiment: Experiment, count: int | None, first: int | None) 
 def use_default_seeds(experiment: Experiment, profile: str) -> Experiment:
     """Give a table of the papers, changed or not, the profile's number of seeds, unless the user states the seeds."""
     count = read_profile(profile).seeds
-    is_usual = experiment.table and is_in_our_files(experiment.where("seeds"))
+    is_usual = experiment.table and not experiment.origin.was_saved and is_in_our_files(experiment.where("seeds"))
     if count and is_usual and experiment.seeds == read_table(experiment.table).seeds:
         return replace(experiment, seeds=experiment.seeds[:count])
     return experiment
