@@ -152,7 +152,7 @@ def save_experiment(experiment: Experiment, table_spec: TableSpec, *, replaces: 
             refuse_taken_name(experiment)
         former = _move_to_default_name(experiment.name) if takes_name(experiment) else ""
         is_new = not find_saved_file(experiment.name)
-        if is_new:
+        if is_new or replaces:  # an edit to the display of the user's file is then no longer a change
             copies.write(folder)
         if is_new and datasets:  # so that the results can be found after the images are gone
             write_user_file(folder / DATASETS_FILE, json.dumps(datasets, indent=1).encode(), WRITE_REMEDY)

@@ -103,7 +103,7 @@ def resolve(
         for base, keys in fitting:
             own = {"best": changes} if final else {key: changes[key] for key in keys}
             changed.append((base.with_origin(words=base.origin.words | words), own))
-        made, table_specs = _apply_options(changed, importer, refusals, keeps_names=not (foreign or replaces))
+        made, table_specs = _apply_options(changed, importer, refusals, is_foreign=bool(foreign), replaces=replaces)
         _check_baselines(list(table_specs.values()))
         is_complete = everything and not changes_runs(changes)
         request = Request(
@@ -142,7 +142,12 @@ def _read_needed_tables(
 
 
 def _apply_options(
-    targets: Sequence[tuple[Experiment, dict[str, Any]]], importer: Importer, refusals: Refusals, *, keeps_names: bool
+    targets: Sequence[tuple[Experiment, dict[str, Any]]],
+    importer: Importer,
+    refusals: Refusals,
+    *,
+    is_foreign: bool,
+    replaces: bool,
 ) -> tuple[list[tuple[Experiment, Experiment]], dict[str, TableSpec]]:
     """Return each target that can take its options, with the experiment that they make of it, and the runs by table."""
     made: list[tuple[Experiment, Experiment]] = []
@@ -150,10 +155,8 @@ def _apply_options(
     for target, changes in targets:
         try:
             experiment = _define(target, _fit_encoders(target, changes), importer)
-            if keeps_names and not experiment.is_packaged:
-                refuse_taken_name(experiment)
-                mention_earlier_version(experiment)
-                experiment = inherit_display(experiment)
+            if not (is_foreign or experiment.is_packaged):
+                experiment = _compare_with_saved(experiment, replaces=replaces)
             if experiment.has_runs:
                 table_specs[experiment.id] = _expand_and_check(experiment, importer.profile)
         except ConfigError as error:
@@ -172,6 +175,17 @@ def _apply_options(
     for sentence in sentences:
         print_notice(f"not applied to {sentence}")
     return made, table_specs
+
+
+def _compare_with_saved(experiment: Experiment, *, replaces: bool) -> Experiment:
+    """Refuse a name that means other runs. A repeated command keeps the saved labels and caption."""
+    if not replaces:
+        refuse_taken_name(experiment)
+        mention_earlier_version(experiment)
+    is_own_file = bool(experiment.origin.files) and not experiment.origin.was_saved
+    if replaces and is_own_file:  # the user may have deleted a caption there
+        return experiment
+    return inherit_display(experiment)
 
 
 def _find_final_table(targets: Sequence[Target], changes: Mapping[str, Any]) -> str:

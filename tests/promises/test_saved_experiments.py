@@ -435,3 +435,9 @@ def test_a_saved_file_runs_as_it_was_edited(workspace: Workspace, text: str) -> 
     workspace.do("run byol --name mine")
     (workspace.home / "experiments/mine/experiment.yaml").write_text(f"profile: laptop\n{text}\n")
     workspace.do("run mine --cell byol")
+
+
+def test_replace_saves_the_table_that_the_same_command_has_shown(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine --caption Captioned --label byol=Ours")
+    workspace.do("run byol --name mine --plus-minus std --replace")
+    assert mentions((workspace.home / "experiments/mine/mine.md").read_text(), "Captioned", "Ours")
