@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import is_before_training
-from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
+from harness.config.experiment.definition import name_owner
 from harness.config.experiment.naming import has_default_name
 from harness.config.saving import experiment_folder, is_saved, read_same_runs
 from harness.core.errors import UserError
@@ -25,8 +25,10 @@ from harness.reporting.findings import Judgement, judge_findings, render_finding
 from harness.reporting.formats.markdown import render_for_terminal
 from harness.reporting.formats.notes import CHANGED_CODE, compare_collapses, describe_origin, list_warnings
 from harness.reporting.formats.table_files import (
+    DETAILS_SUFFIX,
     FORMATS,
     NOTES_SUFFIX,
+    SUPPORTING_FOLDER,
     list_table_files,
     locate_file,
     write_table,
@@ -166,7 +168,7 @@ def write_report(
     opening = list(report.lines)
     # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name in folders}
-    _delete_final_tables(resolved, folders)
+    _delete_former_tables(resolved, folders)
     drawn = _write_paper_figures(resolved, tables, results, folders)
     figures = [one for one in resolved.figures if one.figure in drawn]
 
@@ -291,14 +293,17 @@ def _list_names(names: Sequence[str]) -> str:
     return join_words(names) if len(names) <= _MOST_NAMES else f"{names[0]} and {len(names) - 1} more"
 
 
-def _delete_final_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> None:
-    """Delete the files of each final table whose best trials are no longer known."""
+def _delete_former_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> None:
+    """Delete an experiment's tables under a former name, and a final table whose best trials are no longer known."""
     for experiment in resolved.request.experiments:
-        folder = folders.get(experiment.id)
-        if folder and experiment.has_final_table and experiment.id + FINAL_SUFFIX not in resolved.experiments:
+        folder = experiment_folder(experiment.name)
+        if folders.get(experiment.id) != folder:  # it has no files, or shares a folder with other tables
+            continue
+        current = {one.name for one in resolved.experiments.values() if name_owner(one.name) == experiment.name}
+        details = (folder / SUPPORTING_FOLDER).glob(f"*.{DETAILS_SUFFIX}")
+        for stem in {file.name.removesuffix(f".{DETAILS_SUFFIX}") for file in details} - current:
             from harness.reporting.figures.drawing import delete_drawing  # noqa: PLC0415  # imports matplotlib
 
-            stem = experiment.name + FINAL_SUFFIX
             delete_drawing(stem, folder, has_table=True)
             for file in (*list_table_files(folder, stem), folder / f"{stem}.html"):
                 file.unlink(missing_ok=True)

@@ -441,3 +441,12 @@ def test_replace_saves_the_table_that_the_same_command_has_shown(workspace: Work
     workspace.do("run byol --name mine --caption Captioned --label byol=Ours")
     workspace.do("run byol --name mine --plus-minus std --replace")
     assert mentions((workspace.home / "experiments/mine/mine.md").read_text(), "Captioned", "Ours")
+
+
+def test_a_renamed_experiment_has_one_set_of_tables_after_its_next_report(workspace: Workspace) -> None:
+    workspace.do("run byol --name mine")
+    workspace.do("run mine --seeds 2 --replace")
+    (former,) = (workspace.home / "experiments").glob("byol-*")
+    assert (former / "mine.md").exists()
+    workspace.do(f"report {former.name}")
+    assert [file.stem for file in former.glob("*.md")] == [former.name]
