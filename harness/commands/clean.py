@@ -10,8 +10,8 @@ from dataclasses import replace
 from functools import partial
 
 from harness.commands.output import confirm
-from harness.config.experiment.definition import name_owner
-from harness.config.experiment.reading import saved_names
+from harness.config.experiment.definition import name_owner, table_ids
+from harness.config.experiment.reading import find_saved_file, saved_names
 from harness.config.saving import experiment_folder
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, pluralize, print_line, print_notice
@@ -148,9 +148,11 @@ def _find_keys(words: Sequence[str], site: Site) -> set[str]:
 
 def _list_started(site: Site) -> dict[str, set[str]]:
     """Return the runs that each experiment has started. The final table of a search counts as a part of it."""
+    papers = {f"table{table}" for table in table_ids()}
     started: dict[str, set[str]] = {}
     for (_, name), index in read_all_indexes(site.home).items():
-        started.setdefault(name_owner(name), set()).update(list_keys(index))
+        if find_saved_file(name_owner(name)) or name in papers:  # --debug leaves an index, but no experiment
+            started.setdefault(name_owner(name), set()).update(list_keys(index))
     return started
 
 

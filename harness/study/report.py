@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import is_before_training
-from harness.config.experiment.definition import name_owner
+from harness.config.experiment.definition import FINAL_SUFFIX, name_owner
 from harness.config.experiment.naming import has_default_name
 from harness.config.saving import experiment_folder, is_saved, read_same_runs
 from harness.core.errors import UserError
@@ -168,7 +168,7 @@ def write_report(
     opening = list(report.lines)
     # write the tables first, in case drawing a figure fails
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name in folders}
-    _delete_former_tables(resolved, folders)
+    deleted = _delete_former_tables(resolved, folders)
     drawn = _write_paper_figures(resolved, tables, results, folders)
     figures = [one for one in resolved.figures if one.figure in drawn]
 
@@ -204,6 +204,7 @@ def write_report(
     if is_brief:
         finished = {name: table for name, table in printed.items() if name not in empty}
         report.lines = [*opening, *_summarize(report, resolved, finished, figures=len(drawn))]
+    report.lines += deleted
     report.lines += _mention_further_seeds(resolved, report.tables, results)
     report.lines += _explain_missing_files(resolved, all_folders, empty)
     return report
@@ -268,7 +269,7 @@ def _explain_missing_files(
     """Say why the tables that are `empty`, or have no folder, were not written."""
     if names := {name: resolved.layouts[name].name for name in resolved.tables if name in empty}:
         where = mask_address(resolved.source.address) if resolved.source else display_path(resolved.site.home)
-        yield f"no file was written for {_list_names(list(names.values()))}: there are no results in {where}"
+        yield f"no file was written for {_list_names(list(names.values()))}: {where} has no result for any trained row"
         files = [locate_file(folders[name], stem, "md") for name, stem in names.items() if name in folders]
         if older := [display_path(file) for file in files if file.exists()]:
             yield f"left from an earlier report: {_list_names(older)}"
@@ -278,7 +279,8 @@ def _explain_missing_files(
         if read_same_runs(experiment):
             yield f"the files of {experiment.name} lack these table options; --replace saves them and writes the files"
         else:
-            yield f"{experiment.name} is not saved, so it has no files; `harness report` with --replace saves it"
+            remedy = "to save it, give the same targets and options to `harness report --replace`"
+            yield f"{experiment.name} is not saved, so it has no files; {remedy}"
 
 
 def _is_empty(table: Table, has_runs: bool) -> bool:
@@ -293,8 +295,12 @@ def _list_names(names: Sequence[str]) -> str:
     return join_words(names) if len(names) <= _MOST_NAMES else f"{names[0]} and {len(names) - 1} more"
 
 
-def _delete_former_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> None:
-    """Delete an experiment's tables under a former name, and a final table whose best trials are no longer known."""
+def _delete_former_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) -> list[str]:
+    """Delete an experiment's tables under a former name, and a final table whose best trials are no longer known.
+
+    Returns a line about each.
+    """
+    lines = []
     for experiment in resolved.request.experiments:
         folder = experiment_folder(experiment.name)
         if folders.get(experiment.id) != folder:  # it has no files, or shares a folder with other tables
@@ -307,6 +313,9 @@ def _delete_former_tables(resolved: ResolvedStudy, folders: Mapping[str, Path]) 
             delete_drawing(stem, folder, has_table=True)
             for file in (*list_table_files(folder, stem), folder / f"{stem}.html"):
                 file.unlink(missing_ok=True)
+            reason = "its best rows are no longer selected" if stem == experiment.name + FINAL_SUFFIX else "renamed"
+            lines.append(f"deleted the files of {escape_controls(stem)} ({reason})")
+    return lines
 
 
 def _mention_further_seeds(resolved: ResolvedStudy, tables: Mapping[str, Table], results: Results) -> Iterator[str]:

@@ -85,11 +85,7 @@ def resolve(
 
     # 2. Import the inputs. This can take minutes, so it waits until it is clear that some target can use them.
     changes, words = use_full_names(changes, bases, shorthands or {})
-    final = _find_final_table(targets, changes)
-    for base in bases:
-        if base.name + FINAL_SUFFIX in targets and _set_scale(base, profile) != base:
-            problem = f"{base.name}{FINAL_SUFFIX} follows from its trials, so it has their profile and precision"
-            raise ConfigError(problem, f"to change the runs, name {base.name}")
+    final = _find_final_table(targets, changes, bases, profile)
     fitting = _list_fitting_targets(bases, changes, refusals)
     if everything or "tables" in targets:  # the user did not explicitly ask for the skipped tables
         refusals.clear()
@@ -188,8 +184,14 @@ def _compare_with_saved(experiment: Experiment, *, replaces: bool) -> Experiment
     return inherit_display(experiment)
 
 
-def _find_final_table(targets: Sequence[Target], changes: Mapping[str, Any]) -> str:
+def _find_final_table(
+    targets: Sequence[Target], changes: Mapping[str, Any], bases: Sequence[Experiment], profile: str
+) -> str:
     """Return the final table of a search or sweep if the options are meant for it, and otherwise an empty string."""
+    for base in bases:
+        if base.name + FINAL_SUFFIX in targets and _set_scale(base, profile) != base:
+            problem = f"{base.name}{FINAL_SUFFIX} follows from its trials, so it has their profile and precision"
+            raise ConfigError(problem, f"to change the runs, name {base.name}")
     names = [target for target in targets if isinstance(target, str) and target.endswith(FINAL_SUFFIX)]
     if not (names and changes):
         return ""

@@ -132,7 +132,8 @@ def _describe_grid(sweep: TableSpec) -> str:
     ranges = _describe_ranges(
         {name: values for name, values in tried.items() if values}, title_settings(sweep.experiment, tried)
     )
-    return f"Selected on the validation split: {'; '.join(ranges)}."
+    pairs = " (some only in fixed combinations)" if sweep.experiment.paired else ""
+    return f"Selected on the validation split: {'; '.join(ranges)}{pairs}."
 
 
 def _trains(table_spec: TableSpec) -> bool:

@@ -88,6 +88,9 @@ def test_the_final_table_of_a_comparison_has_each_methods_best_row_on_the_valida
     assert rows["top1_difference"].tolist()[0] == 10.0
     assert expand_named("mine.best").runs().keys() < expand_named("mine").runs().keys()
 
+    assert mentions(str(harness.Study("mine", test="all", replace=True).report()), "mine.best")
+    assert not final.exists(), "nothing is selected any more"
+
 
 @pytest.mark.slow
 def test_no_file_contains_hidden_test_results(write_record: Callable[..., Record]) -> None:

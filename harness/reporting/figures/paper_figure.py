@@ -135,6 +135,6 @@ def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
             listed[MAX_NAMES:] = [f"and {len(listed) - MAX_NAMES} more"]
         if listed:
             notes.append(f"{reason}: {'; '.join(listed)}.")
-    if scaled := [f"{tables[table].layout.name}.notes.md" for table in names if tables[table].scale_note]:
-        notes.append(f"For the settings that differ from the paper's, see {join_words(scaled)}.")
+    if any(tables[table].scale_note for table in names):
+        notes.append("Our settings differ from the paper's.")
     return notes

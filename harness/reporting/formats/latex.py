@@ -162,7 +162,7 @@ def render_float_notes(notes: Sequence[str]) -> list[str]:
         return []
     # no line break between a symbol and its meaning
     items = [re.sub(r"^(\$\S+\$|--|\{\}\*) ", r"\1~", escape_latex(note)) for note in notes]
-    return ["\\begin{tablenotes}[flushleft]", *(f"  \\item {item}" for item in items), "\\end{tablenotes}"]
+    return ["\\begin{tablenotes}[flushleft]\\raggedright", *(f"  \\item {item}" for item in items), "\\end{tablenotes}"]
 
 
 def render_number_macros(table: Table) -> str:
@@ -287,7 +287,8 @@ def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
     """Undo the escaping of every string that the user wrote as raw LaTeX."""
     if not raw_texts:
         return latex
-    originals = {escape_latex(text): text for text in raw_texts}
+    # a bare % would turn the rest of the line, with its closing brace, into a comment
+    originals = {escape_latex(text): re.sub(r"(?<!\\)%", r"\\%", text) for text in raw_texts}
     longest_first = sorted(originals, key=len, reverse=True)
     return re.sub("|".join(map(re.escape, longest_first)), lambda found: originals[found[0]], latex)
 
