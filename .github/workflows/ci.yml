@@ -18,7 +18,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90 # .ci/run has taken 23 minutes on two fast cores
+    timeout-minutes: 90 # .ci/run has taken 22 minutes on two cores of an AMD EPYC
     env:
       HARNESS_CHROMIUM: google-chrome # on this image, AppArmor keeps Chromium from starting its sandbox
     steps:

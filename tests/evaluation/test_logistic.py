@@ -326,8 +326,10 @@ def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Evaluati
     "place",
     [
         "third fit",
-        "recorded",
-        *(pytest.param(place, marks=pytest.mark.soak) for place in ("features", "record", "test features", "test")),
+        *(
+            pytest.param(place, marks=pytest.mark.soak)
+            for place in ("recorded", "features", "record", "test features", "test")
+        ),
     ],
 )
 def test_a_killed_evaluation_gives_the_same_results(

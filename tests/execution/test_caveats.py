@@ -111,7 +111,7 @@ def pretrain_on_test_images() -> None:
         pytest.param(["evaluate mine@1"], marks=pytest.mark.soak),
         [f"run byol --set weights=mine {SHORT}"],
         pytest.param([f"run byol --set weights=mine@1 {SHORT}"], marks=pytest.mark.soak),
-        ["import mine --as copied", "evaluate copied"],
+        pytest.param(["import mine --as copied", "evaluate copied"], marks=pytest.mark.soak),
         ["import mine --as copied", "clean --retire {key} --reason test --yes", "evaluate copied"],
         pytest.param(
             ["import mine --as copied", "evaluate copied --name first", "evaluate first:copied"], marks=pytest.mark.soak

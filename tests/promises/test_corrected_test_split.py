@@ -50,7 +50,7 @@ def find_attempt() -> Path:
     return folder
 
 
-@pytest.mark.parametrize(("recipe", "metric"), [SUPERVISED, ONLINE])
+@pytest.mark.parametrize(("recipe", "metric"), [SUPERVISED, pytest.param(*ONLINE, marks=pytest.mark.soak)])
 def test_a_classifier_is_scored_again_without_training(
     recipe: str, metric: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

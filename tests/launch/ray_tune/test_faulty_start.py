@@ -233,7 +233,7 @@ def test_a_fault_that_reaches_every_node_stops_the_command_with_one_error(fake: 
     [
         pytest.param({"faulty": 4}, 48, id="half of the nodes"),
         pytest.param({"faulty": 0, "broken_cell": "table5b:byol"}, 42, id="a broken method"),
-        pytest.param({"faulty": 8, "finished": 1}, 1, id="after progress"),
+        pytest.param({"faulty": 8, "finished": 1}, 1, id="after progress", marks=pytest.mark.soak),
     ],
 )
 def test_other_faults_do_not_stop_the_command(fake: FakeCluster, fault: dict[str, Any], done: int) -> None:
