@@ -203,16 +203,17 @@ def write_report(
 
     if is_brief:
         finished = {name: table for name, table in printed.items() if name not in empty}
-        report.lines = [*opening, *_summarize(report, resolved, finished, figures=len(drawn))]
+        report.lines = [*opening, *_summarize(report, resolved, finished, folders, figures=len(drawn))]
     report.lines += deleted
     report.lines += _mention_further_seeds(resolved, report.tables, results)
     report.lines += _explain_missing_files(resolved, all_folders, empty)
     return report
 
 
-def _summarize(report: Report, resolved: ResolvedStudy, tables: Mapping[str, Table], figures: int) -> Iterator[str]:
-    """Yield what was written and what is missing, in place of several tables that have results."""
-    saved = find_folders(resolved)
+def _summarize(
+    report: Report, resolved: ResolvedStudy, tables: Mapping[str, Table], saved: Mapping[str, Path], figures: int
+) -> Iterator[str]:
+    """Yield what was written to the `saved` folders and what is missing, in place of several tables with results."""
     counts = []
     for name, table in tables.items():
         if name not in saved:  # it has no files
