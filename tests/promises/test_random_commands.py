@@ -64,4 +64,5 @@ def test_many_random_commands_keep_the_rules(bench: Bench, sequence: int) -> Non
     commands = RandomCommands(bench, FIRST_SEED + sequence)
     commands.begin()
     for _ in range(STEPS):
-        commands.take_step()
+        commands.take_step()  # each step asserts the rules
+    assert bench.truths, "no number was compared with that of a new results directory"
