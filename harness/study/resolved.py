@@ -201,7 +201,10 @@ def expand_request(request: Request, profile: str, known: Mapping[str, TableSpec
     # A table with custom rows also gets its corresponding figure.
     by_table = {table_specs[name].experiment.table: table_specs[name] for name in request.drawn}
     pairs = [(FIGURES[name], by_table) for name in request.figures]
-    for table_spec in (table_specs[name] for name in request.tables if name in table_specs):
+    for name in request.tables:
+        table_spec = table_specs.get(name)
+        if table_spec is None:  # a table of settings has no runs
+            continue
         if table_spec.custom_cells and find_base(table_spec.experiment) and not table_spec.experiment.varied:
             own_table = {table_spec.experiment.table: table_spec}
             pairs += [(figure, own_table) for figure in FIGURES.values() if figure.takes_rows]

@@ -29,7 +29,7 @@ ID_PREFIX = "slurm-"  # an empty file in the job's folder is named after the id 
 
 @dataclass(frozen=True)
 class Job:
-    """What a job runs."""
+    """Holds the request, the profile and the cell patterns that a job runs."""
 
     request: Request
     profile: str

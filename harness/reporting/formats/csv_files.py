@@ -47,7 +47,9 @@ def render_csv(table: Table) -> str:
     columns = list(dict.fromkeys([*first, *labels.values(), *(f"{one}_ours" for one in layout.settings), *last]))
 
     names = layout.cell_names()
-    numeric = {one for one in labels if any(isinstance(row.get(one), int | float) for row in layout.rows)}
+    numeric: set[str] = set()
+    for row in layout.rows:
+        numeric.update(label for label in labels if isinstance(row.get(label), int | float))
     rows: list[Sequence[object]] = [columns]
     for row in table.rows:
         for group, cell in cells_by_group(row).items():
