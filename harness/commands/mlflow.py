@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
-from harness.core.text import mask_address, mask_secrets, pluralize, print_line
+from harness.core.text import mask_address, mask_secrets, pluralize, print_line, print_notice
 from harness.planning.site import Site, read_site
 from harness.study.mlflow_sync import open_mlflow, sync_home
 from harness.tracking.mlflow.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri
@@ -43,14 +43,18 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def sync_all() -> int:
-    """Sync all experiments in the results directory to MLflow. The command is idempotent."""
+    """Sync all experiments in the results directory to MLflow; return 1 if anything was skipped."""
     site = read_site()
+    problems: list[str] = []
     try:
-        sent = sync_home(site)
+        sent = sync_home(site, problems.append)
     except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow is reachable") from None
-    print_line(f"{pluralize(sent, 'row')} sent to {mask_address(site.tracking_uri)}")
-    return 0
+    for problem in dict.fromkeys(problems):
+        print_notice(problem)
+    rest = ", but some runs are incomplete there" if problems else ""
+    print_line(f"{pluralize(sent, 'row')} sent to {mask_address(site.tracking_uri)}{rest}")
+    return 1 if problems else 0
 
 
 def ui(port: int) -> int:

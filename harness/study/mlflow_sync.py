@@ -20,7 +20,7 @@ from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder, read_if_valid
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder
-from harness.core.text import print_notice
+from harness.core.text import Say, print_notice
 from harness.planning.plan import NeededRun, Plan
 from harness.planning.site import Site
 from harness.reporting.formats.table_files import SUPPORTING_FOLDER
@@ -81,10 +81,10 @@ def send_files(table_specs: Sequence[TableSpec], written: Sequence[Path], site: 
         print_notice(f"{error}; the current definitions and tables were not uploaded to MLflow")
 
 
-def sync_home(site: Site) -> int:
+def sync_home(site: Site, warn: Say = print_notice) -> int:
     """Sync this results directory's experiments, whether indexed locally or in MLflow; return the row count."""
     mlflow = open_mlflow(site)
-    results = read_results(site.runs, site.runs.keys(), warn=print_notice)
+    results = read_results(site.runs, site.runs.keys(), warn=warn)
     mlflow.tag_lost_rows(site.runs)
     for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
         try:
@@ -94,7 +94,7 @@ def sync_home(site: Site) -> int:
                 mlflow.hide_experiment(profile, name)
             continue
         if _has_begun(table_spec, results):
-            _sync(mlflow, [table_spec], results, site)
+            _sync(mlflow, [table_spec], results, site, warn)
             folder = experiment_folder(name)
             send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
     return mlflow.rows_sent
@@ -119,11 +119,13 @@ def _has_begun(table_spec: TableSpec, results: Results) -> bool:
     return any(results.seed_state(cell_seed) == "diverged" for cell_seed in table_spec.cell_seeds)
 
 
-def _sync(mlflow: Mlflow, table_specs: Sequence[TableSpec], results: Results, site: Site) -> dict[str, Copy]:
+def _sync(
+    mlflow: Mlflow, table_specs: Sequence[TableSpec], results: Results, site: Site, warn: Say = print_notice
+) -> dict[str, Copy]:
     """Send the rows of experiments, and return the records that were read back."""
     copies: dict[str, Copy] = {}
     for asked in table_specs:
-        copies |= mlflow.sync_experiment(_expand_definition(asked, site), asked, results, print_notice)
+        copies |= mlflow.sync_experiment(_expand_definition(asked, site), asked, results, warn)
     return copies
 
 

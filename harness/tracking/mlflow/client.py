@@ -187,7 +187,7 @@ class Mlflow:
             with _skip_faulty_row(warn):
                 row = build_row(place, results)
                 chosen = choose_run(stored[row_id], results)
-                has_stale_run = any(one is not chosen and is_current(one) for one in stored[row_id])
+                has_stale_run = any(one is not chosen and (is_current(one) or _is_open(one)) for one in stored[row_id])
                 if has_stale_run or (row and not is_complete(chosen, row)):
                     chosen = self._send_row(experiment_id, place, results.runs)
                 if row and is_complete(chosen, row):
@@ -517,6 +517,8 @@ def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: R
     for other in stored:
         if other is not run and is_current(other):
             client.set_tag(other.info.run_id, CURRENT_TAG, find_loss(other, results) or "no: another row has more")
+        if other is not run and _is_open(other):  # such as an empty run that a concurrent command has created
+            client.set_terminated(other.info.run_id, "KILLED")
     if row is None or run is None:
         return None
 
@@ -539,6 +541,10 @@ def _update_runs(client: MlflowClient, experiment_id: str, place: Place, runs: R
             _delete_tag(client, run_id, name)
     _log_tags(client, run_id, counts | {name: value for name, value in row.tags.items() if value})
     return client.get_run(run_id)
+
+
+def _is_open(run: Run) -> bool:
+    return run.info.status in ("RUNNING", "SCHEDULED")
 
 
 def _delete_tag(client: MlflowClient, run_id: str, name: str) -> None:

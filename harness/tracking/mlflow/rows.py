@@ -27,7 +27,7 @@ import yaml
 from mlflow.entities import Dataset, DatasetInput, InputTag, Metric, Run
 
 from harness.config.expansion.table_spec import CellSeed, TableSpec
-from harness.core.files import shared_path_exists
+from harness.core.files import retry_read, shared_path_exists
 from harness.core.formulas import to_plain_text
 from harness.core.from_dict import from_dict
 from harness.specs.encoders import ImportedEncoderSpec
@@ -255,7 +255,8 @@ def _name_metric(name: str) -> str:
 def _measure_log(log: MetricLog) -> int:
     if not shared_path_exists(log.path):
         return 0
-    with log.path.open("rb") as file:  # NFS asks its server for the size only when a file is opened
+    # NFS asks its server for the size only when a file is opened
+    with retry_read(lambda: log.path.open("rb"), log.path) as file:
         return os.fstat(file.fileno()).st_size
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import shutil
 import sqlite3
 import threading
@@ -23,6 +24,8 @@ from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.mlflow_sync import BackgroundSync
 from harness.study.slurm_job import write_job
+from harness.tracking.mlflow.rows import ROW_TAG
+from tests.support.failing_storage import failing
 from tests.support.mlflow_page import list_shown_runs
 from tests.support.public_commands import SHORT, write_jpeg_digits
 from tests.support.sweeps import declare
@@ -309,3 +312,24 @@ def test_no_database_server_is_written_to_directly(
     monkeypatch.setattr("harness.tracking.mlflow.client.MlflowClient", Mock(side_effect=AssertionError))
     assert main(REPORT) == 0
     assert "mlflow server" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("failures", "code"), [(2, 0), (math.inf, 1)])
+def test_sync_retries_a_read_and_fails_if_a_row_is_still_missing(
+    failures: float, code: int, store: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.core.files.RETRY_PAUSES_S", (0, 0))
+    write_sweep()
+    with failing("*/spool.jsonl", failures):
+        assert main(["mlflow", "sync"]) == code
+    assert list_scores(list_rows(store)) == ([] if code else [10, 20])
+
+
+def test_sync_closes_the_empty_row_of_a_concurrent_command(store: str) -> None:
+    write_sweep()
+    assert main(REPORT) == 0
+    row, *_ = list_rows(store)
+    client = MlflowClient(store)
+    twin = client.create_run(row.info.experiment_id, tags={ROW_TAG: row.data.tags[ROW_TAG]})
+    assert main(["mlflow", "sync"]) == 0
+    assert [client.get_run(one.info.run_id).info.status for one in (row, twin)] == ["FINISHED", "KILLED"]
