@@ -8,10 +8,12 @@ mistake costs time, but never a result.
 from __future__ import annotations
 
 import errno
+import functools
 import json
 import os
 import shutil
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -39,6 +41,9 @@ LEASE_TIMEOUT_SECONDS = 30.0
 # the largest expected difference in seconds between the clocks of two machines
 MAX_CLOCK_SKEW_SECONDS = 300.0
 LOCK_POLL_SECONDS = 0.2
+SQUEUE_TIMEOUT_SECONDS = 10.0
+# a requeued job is pending
+ENDED_JOB_STATES = ("CANCELLED", "COMPLETED", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PENDING", "PREEMPTED", "TIMEOUT")
 IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed
 
 
@@ -50,6 +55,7 @@ class LeaseOwner:
         host: the name of the machine on which the process runs, for messages.
         began: the start time of the process, by which it differs from a later process with the same id.
         space: identifies the machine or container in which the process id is valid; see `pid_namespace_id`.
+        job: the id of the SLURM job to which the process belongs, if any.
 
     """
 
@@ -57,10 +63,12 @@ class LeaseOwner:
     pid: int
     began: str
     space: str
+    job: str = ""
 
     @classmethod
     def this_process(cls) -> LeaseOwner:
-        return cls(socket.gethostname(), os.getpid(), _process_start_time(os.getpid()), pid_namespace_id())
+        job = os.environ.get("SLURM_JOB_ID", "")
+        return cls(socket.gethostname(), os.getpid(), _process_start_time(os.getpid()), pid_namespace_id(), job)
 
     @property
     def is_dead(self) -> bool:
@@ -161,12 +169,27 @@ def seems_abandoned(folder: Path) -> bool:
     """Guess whether a folder is abandoned, without waiting; the guess may be wrong, so use it only for display.
 
     Because the clocks of this machine and of the storage may differ, a lease counts as expired only after some extra
-    minutes.
+    minutes. SLURM knows sooner: `scancel` signals all processes of a job at once, so they cannot delete their leases.
     """
     beat = last_heartbeat_ns(folder)
     if beat is None or time.time() - beat / 1e9 > LEASE_TIMEOUT_SECONDS + MAX_CLOCK_SKEW_SECONDS:
         return True
-    return _owner_is_dead(folder)
+    owner = read_lease(folder)
+    if owner and owner.job.isdecimal() and owner.job != os.environ.get("SLURM_JOB_ID"):
+        return owner.is_dead or _has_job_ended(owner.job, time.monotonic() // HEARTBEAT_SECONDS)
+    return owner is not None and owner.is_dead
+
+
+@functools.lru_cache
+def _has_job_ended(job: str, _period: float) -> bool:
+    """Return whether SLURM knows a job, and runs no process of it. An answer is reused within the same period."""
+    command = ["squeue", "--noheader", "--states=all", f"--jobs={job}", "--format=%A %T"]
+    try:
+        answer = subprocess.run(command, capture_output=True, text=True, check=True, timeout=SQUEUE_TIMEOUT_SECONDS)
+    except (OSError, subprocess.SubprocessError):
+        return False
+    # the id of one job of an array also lists the other jobs
+    return any(f"{job} {state}" in answer.stdout.splitlines() for state in ENDED_JOB_STATES)
 
 
 def _owner_is_dead(folder: Path) -> bool:

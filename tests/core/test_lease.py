@@ -29,6 +29,7 @@ from harness.core.lease import (
     seems_abandoned,
     write_lease,
 )
+from tests.support.programs.slurm import write_program
 
 OWNER = """
 import sys
@@ -198,3 +199,16 @@ def test_a_lock_has_one_holder_until_it_dies_on_another_host(tmp_path: Path, mon
             first.close()  # it was only frozen, and must not release the lock of its successor
             assert list(lock.iterdir()) == [successor]
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("job", "state"), [("71", "CANCELLED"), ("72", "PENDING"), ("73", "RUNNING"), ("74", "")])
+def test_a_fresh_lease_of_an_ended_slurm_job_seems_abandoned(
+    job: str, state: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another job of the same array has been cancelled in any case."""
+    write_program(tmp_path / "squeue", f"print('{job} {state}'); print('70 CANCELLED')")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with monkeypatch.context() as in_job:
+        in_job.setenv("SLURM_JOB_ID", job)
+        elsewhere(tmp_path)
+    assert lease.seems_abandoned(tmp_path) == (state in ("CANCELLED", "PENDING"))
