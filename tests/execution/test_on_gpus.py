@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
@@ -13,6 +15,7 @@ from safetensors.torch import load_file
 
 from harness.config.expansion.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
+from harness.execution.active_run import ActiveRun
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
@@ -24,13 +27,22 @@ from harness.specs.run_key import run_key
 from harness.study.encoders.exporting import export_encoder
 from harness.tracking.records import RunsFolder, write_spec
 from harness.training.loop import Stopped
-from tests.support.gpu import check_against_cpu
+from tests.support.gpu import check_against_cpu, report_host_waits
 from tests.support.ranks import run_on_two_ranks
 from tests.support.tiers import soak_except
 
 pytestmark = [pytest.mark.gpu, pytest.mark.slow, pytest.mark.timeout(1800)]  # fixtures execute many runs
 
-PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
+PRETRAININGS = (
+    "byol",
+    "simclr",
+    "constant target",
+    "stop-gradient target",
+    "raft",
+    "batch-normalised",
+    "supervised",
+    "randaugment",
+)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 CELLS = {  # the pretraining runs of these table cells cover every objective and every kind of target network
     "byol": ("5b", "byol"),
@@ -40,6 +52,7 @@ CELLS = {  # the pretraining runs of these table cells cover every objective and
     "raft": ("raft1", "raft_lp"),
     "batch-normalised": ("20", "batch"),
     "supervised": ("9", "supervised_50x1"),
+    "randaugment": ("9", "supervised_101x1"),
     "linear": ("5b", "byol"),
     "logistic": ("3", "linear_byol_cifar10"),
     "finetune": ("2a", "byol_1pct"),
@@ -47,6 +60,8 @@ CELLS = {  # the pretraining runs of these table cells cover every objective and
     "detection": ("4a", "byol_detection"),
     "depth": ("4b", "byol"),
 }
+# Faster R-CNN keeps a varying number of boxes, which the host must count: about 46 times for each of 4 images.
+MOST_WAITS = {"detection": 200}
 KINDS = soak_except(CELLS, "byol", "simclr", "linear", "logistic", "finetune", "segmentation")
 
 
@@ -108,7 +123,7 @@ def _compiler_for_other_tests() -> Iterator[None]:
 def kinds(request: pytest.FixtureRequest) -> list[str]:
     """Return the kinds of runs that the selected tests of this file need, so that no other run is executed."""
     cases = [item.callspec for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
-    return list(dict.fromkeys(case.params["kind"] for case in cases))
+    return list(dict.fromkeys(case.params["kind"] for case in cases if "kind" in case.params))
 
 
 @pytest.fixture(scope="module")
@@ -160,6 +175,38 @@ def test_a_resumed_run_on_one_gpu_equals_the_cpu(kind: str, on_one_gpu: RunsFold
 def test_a_run_on_two_gpus_equals_the_cpu(kind: str, on_two_gpus: RunsFolder, on_cpu: RunsFolder) -> None:
     for spec in runs_of(kind):
         check_run(spec, on_two_gpus, on_cpu, world=2)
+
+
+def count_waits(key: str, context: RunContext, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Return how often the host waits for the GPU in the second step of a run; the first also uploads constants."""
+    counts = []
+    start_training = ActiveRun.start_training
+
+    def start_counting(run: ActiveRun, task: Any, *given: Any, **options: Any) -> Any:
+        update = task.update
+
+        def counted(step: int, batch: Any) -> None:
+            with warnings.catch_warnings(record=True) as caught, report_host_waits("warn"):
+                warnings.simplefilter("always")
+                update(step, batch)
+            counts.append(sum("synchronizing" in str(warning.message) for warning in caught))
+
+        task.update = counted
+        return start_training(run, task, *given, **options)
+
+    monkeypatch.setattr(ActiveRun, "start_training", start_counting)
+    with suppress(Stopped):
+        execute_run(key, context, stop_requested=lambda: len(counts) > 1)
+    return counts[1]
+
+
+@pytest.mark.parametrize("trained", [kind for kind in CELLS if kind != "logistic"])  # it has no steps
+def test_the_host_does_not_wait_for_a_step(
+    trained: str, tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key, *_ = write_runs(tmp_path, data, [trained])
+    context = RunContext(runs=str(tmp_path), data=str(data), commit="test", device="cuda:0", compiles=False)
+    assert count_waits(key, context, monkeypatch) <= MOST_WAITS.get(trained, 0)
 
 
 @pytest.mark.parametrize("kind", ["byol"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
 import pytest
 import torch
@@ -16,10 +16,14 @@ GPU = torch.device("cuda", 0)
 PERCENTAGE = re.compile(r"top[15]|mean_per_class|miou|ap50|pct_")
 
 
+def forbid_host_waits() -> AbstractContextManager[None]:
+    return report_host_waits("error")
+
+
 @contextmanager
-def forbid_host_waits() -> Iterator[None]:
-    """Let torch raise a RuntimeError, in any thread, at each read or copy for which the host waits for the GPU."""
-    torch.cuda.set_sync_debug_mode("error")
+def report_host_waits(mode: str) -> Iterator[None]:
+    """Let torch warn or raise an error, in any thread, at each read or copy for which the host waits for the GPU."""
+    torch.cuda.set_sync_debug_mode(mode)
     try:
         yield
     finally:
