@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import functools
 import io
+import math
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -17,7 +18,9 @@ from pathlib import Path
 from typing import Protocol, Self
 
 import numpy as np
+import pyarrow
 import torch
+from numpy.typing import NDArray
 from PIL import Image
 from torch import Tensor
 
@@ -35,12 +38,14 @@ from harness.data.loading.batch import (
     assemble_batch,
     batch_requests,
     fetch_batches,
-    split_crops,
 )
 from harness.data.storage.beton import Beton
 
 MAX_IN_MEMORY_BYTES = 1 << 30  # datasets of uncompressed images up to this size are kept in the device's memory
 PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
+IMAGES_PER_TASK = 8  # for a thread of PillowReader
+
+_CropTask = tuple[BatchRequest, range, Integers, Tensor]  # a batch, some of its rows, its crop boxes and its pixels
 
 
 class BatchReader(Protocol):
@@ -160,7 +165,10 @@ class MemoryReader:
 
 
 class PillowReader:
-    """Reads batches with Pillow. Crops and augmentations match FFCV's, but pixel values may differ by 1."""
+    """Reads batches with Pillow, which gives the same crops as FFCV.
+
+    Python's GIL limits all threads together, so each image needs few calls, and its pixels are never copied.
+    """
 
     def __init__(self, beton: Beton, threads: int) -> None:
         self.beton = beton
@@ -171,45 +179,65 @@ class PillowReader:
     ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
 
-        def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
+        def tasks() -> Iterator[_CropTask]:
             for request in fetch_batches(self.beton, order, batch, size, draw_params):
                 pixels = allocate_crops(request)
-                for row in range(len(request.positions)):
-                    yield request, row, pixels
+                boxes = request.boxes
+                for start in range(0, len(boxes), IMAGES_PER_TASK):
+                    yield request, range(start, min(start + IMAGES_PER_TASK, len(boxes))), boxes, pixels
 
-        for request, row, pixels in map_in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
-            if row == len(request.positions) - 1:
+        ahead = PREFETCH_BATCHES * math.ceil(batch / IMAGES_PER_TASK)
+        for request, rows, _, pixels in map_in_order(self.pool, self._crop, tasks(), ahead):
+            if rows.stop == len(request.positions):
                 yield assemble_batch(self.beton, request, pixels)
 
     def close(self) -> None:
         """Stop the threads that decode images."""
         self.pool.shutdown(cancel_futures=True)
 
-    def _crop(self, image: tuple[BatchRequest, int, Tensor]) -> tuple[BatchRequest, int, Tensor]:
-        """Decode one image of a batch, and write the crops for all its views into the pixels of the batch."""
-        request, row, pixels = image
-        whole = decode_image(self.beton, int(request.positions[row]))[None]
-        for view, params in zip(split_crops(pixels[row], request.sizes), request.view_params, strict=True):
-            view.copy_(crop_and_resize(whole, params.select(slice(row, row + 1)), view.shape[1])[0])
-        return image
+    def _crop(self, task: _CropTask) -> _CropTask:
+        """Decode some images of a batch, and write the crops for all their views into the pixels of the batch."""
+        from harness.data.augmentation.crop_numba import crop_views  # noqa: PLC0415 - imports numba
+
+        request, rows, boxes, pixels = task
+        sizes = np.array(request.sizes)
+        resize_filter = request.resize_filter
+        crops = pixels.numpy()
+        for row in rows:
+            whole = _view_pixels(self.beton, int(request.positions[row]))
+            crop_views(whole, boxes[row], sizes, crops[row], resize_filter)
+        return task
 
 
 def decode_image(beton: Beton, position: int) -> Tensor:
-    """Return the pixels of an image as uint8 (H, W, 3).
-
-    As with FFCV, JPEG files are decoded with the slow, exact DCT, and are not turned by their EXIF orientation.
-    """
-    data = beton.image_bytes(position)
+    """Return the pixels of an image as uint8 (H, W, 3)."""
     if beton.encoding == "rgb":
-        return torch.from_numpy(data.copy()).view(int(beton.heights[position]), int(beton.widths[position]), 3)
+        return torch.from_numpy(_view_pixels(beton, position).copy())
+    return torch.from_numpy(np.array(_decode_jpeg(beton, position)))
+
+
+def _view_pixels(beton: Beton, position: int) -> NDArray[np.uint8]:
+    """Return an image (H, W, 3 or 4) without copying its pixels; Pillow stores an unused fourth byte with each."""
+    if beton.encoding == "rgb":
+        return beton.image_bytes(position).reshape(int(beton.heights[position]), int(beton.widths[position]), 3)
+    picture = _decode_jpeg(beton, position)
     try:
-        picture: Image.Image = Image.open(io.BytesIO(data.data), formats=["JPEG"])
-        if picture.mode != "RGB":
-            picture = picture.convert("RGB")
-        picture.load()
+        values: NDArray[np.uint8] = pyarrow.array(picture).values.to_numpy()
+    except ValueError:  # Pillow divides an image of over 16 MB into blocks, and cannot share them
+        values = np.asarray(picture.convert("RGBX"))
+    return values.reshape(picture.height, picture.width, 4)
+
+
+def _decode_jpeg(beton: Beton, position: int) -> Image.Image:
+    """Decode as FFCV does: with the slow, exact DCT, and without turning the image by its EXIF orientation."""
+    data = beton.image_bytes(position)
+    try:
+        file = Image.open(io.BytesIO(data.data), formats=["JPEG"])
+        file.decodermaxblock = len(data)  # Pillow would take the GIL again after every 64 KB
+        file.load()
     except (OSError, Image.DecompressionBombError) as error:
         raise DataError(
             f"{beton.path}: image {beton.indices[position]} cannot be decoded ({error}); "
             f"run `harness prepare {beton.path.parent.name} --check`"
         ) from error
-    return torch.from_numpy(np.array(picture))
+    return file if file.mode == "RGB" else file.convert("RGB")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import queue
 import subprocess
@@ -25,6 +26,7 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.core.errors import DataError
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
 from harness.data.loading.batch import IMAGES_PER_READ_TASK, Batch, DrawViewParams, classifier_labels, read_ahead
 from harness.data.loading.loader import Loader, MemoryReader, PillowReader, decode_image
@@ -127,14 +129,19 @@ def test_ffcv_and_plain_torch_give_the_same_batches(
     assert [i for batch in theirs for i in batch.offset] == list(range(len(order)))
 
 
-def test_without_numba_the_crops_are_the_same(
-    photos: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("mode", "side"), [("RGB", 70), ("L", 70), ("CMYK", 70), ("RGB", 2100)])
+def test_the_crops_without_ffcv_are_those_of_pillows_rgb_image(
+    mode: str, side: int, tmp_path: Path, draw_params: DrawViewParams
 ) -> None:
-    order = np.arange(BATCH)
-    compiled = next(PillowReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
-    monkeypatch.setattr("harness.data.augmentation.crop._numba_crop_batch", lambda: None)
-    bare = next(PillowReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
-    assert (compiled.pixels.int() - bare.pixels.int()).abs().max() <= 1
+    """The largest image does not fit in one of Pillow's blocks of memory."""
+    file = io.BytesIO()
+    noise = np.random.default_rng(0).integers(0, 256, (20, 20, 3), np.uint8)
+    Image.fromarray(noise).resize((side + 1, side)).convert(mode).save(file, "JPEG")
+    write_beton(tmp_path / "one.beton", "jpeg", [Sample(file.getvalue(), b"", 0, 0, side, side + 1)], 1)
+    (batch,) = PillowReader(Beton(tmp_path / "one.beton"), 1).batches(np.arange(1), BATCH, SIZE, draw_params)
+    whole = torch.from_numpy(np.array(Image.open(file).convert("RGB")))[None]
+    for crop, params in zip(batch.crops, batch.view_params, strict=True):
+        assert torch.equal(crop, crop_and_resize(whole, params, SIZE))
 
 
 @pytest.mark.slow
