@@ -103,6 +103,13 @@ exclude_node() {
   scontrol update JobId="$SLURM_ARRAY_JOB_ID" ExcNodeList="$excluded" &>/dev/null # reports an error for each running job
 }
 
+# Create a file for each node that will not join Ray, because its step has ended or SLURM reports it as down.
+note_lost_nodes() {
+  local node
+  for node in "${!steps[@]}"; do is_alive "${steps[$node]}" || touch "$folder/lost/$node"; done
+  for node in $(sinfo --noheader --Node --nodes="$SLURM_JOB_NODELIST" --states=down --format=%N); do touch "$folder/lost/$node"; done
+}
+
 # Run a command, and send it SIGTERM if the job must stop or Ray has exited. Only the command can tell its runs to checkpoint.
 supervise() {
   "${launcher[@]}" "$@" &
@@ -175,11 +182,15 @@ is_signalled=''
 trap 'is_signalled=yes; : >>"$HARNESS_REQUEUE_FILE"' TERM
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
+declare -A steps
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
   exec_on "$node" bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
-  [ "$node" != "$SLURMD_NODENAME" ] || head_step=$!
+  steps[$node]=$!
 done
-supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" && supervise "$@"
+head_step=${steps[$SLURMD_NODENAME]}
+mkdir "$folder/lost"
+(while sleep 10 && [ -d "$folder/lost" ]; do note_lost_nodes; done &>/dev/null &)
+supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" "$folder/lost" && rm -r "$folder/lost" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
 if [ -e "$HARNESS_PROGRESS_FILE" ] || [ "$code" = 0 ]; then rm -f "$wasted_file"; fi

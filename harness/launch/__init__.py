@@ -2,6 +2,9 @@
 
 import os
 
+# The limit for all kinds of start-up: a node joins Ray or is checked, or a run imports torch and sets up NCCL. Cold
+# shared storage can need many minutes for the imports alone.
+START_TIMEOUT_S = 1800.0
 # Ray reads some of these variables when it is imported, so they are set before any module of this package imports it.
 RAY_ENVIRONMENT = {
     # disable Ray's usage statistics, logs and status tables

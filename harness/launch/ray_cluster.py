@@ -24,7 +24,7 @@ from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, UserError, first_
 from harness.core.parallel_map import usable_cores
 from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
 from harness.core.text import mask_secrets, print_notice
-from harness.launch import RAY_ENVIRONMENT
+from harness.launch import RAY_ENVIRONMENT, START_TIMEOUT_S
 from harness.planning.gpus import Resources, describe_resources
 from harness.planning.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
 
@@ -32,7 +32,6 @@ Node = Mapping[str, float]  # a node's resources, by Ray's resource names
 
 NODE_LABEL = "ray.io/node-id"
 CONNECT_TIMEOUT_S = 5.0
-NODE_TIMEOUT_S = 300.0  # a new node has to unpack the code, and importing torch from shared storage can take minutes
 START_ATTEMPTS = 3
 SIMILAR_MEMORY = 0.9  # GPUs with at least this fraction of the largest memory count as equally large
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
@@ -258,7 +257,7 @@ def inspect_nodes(
         if lists_gpus or not is_local:
             pinned = inspect.options(scheduling_strategy=pin_to_node(node))
             answers[node] = pinned.remote(package_versions(), folders, lists_gpus, tests_gpus)
-    deadline = time.monotonic() + NODE_TIMEOUT_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     faults = {}
     for node, answer in answers.items():
         try:
@@ -289,7 +288,7 @@ def _explain_fault(host: str, error: RayError) -> ConfigError:
         return error.cause
     if isinstance(error, GetTimeoutError):
         remedy = "remove this node from the cluster, or restart it"
-        return ConfigError(f"node {host} did not respond within {NODE_TIMEOUT_S:g} s", remedy)
+        return ConfigError(f"node {host} did not respond within {START_TIMEOUT_S:g} s", remedy)
     reason = str(error).strip().splitlines()[-1]
     remedy = "install the same environment as on this machine, and keep other CUDA libraries out of LD_LIBRARY_PATH"
     return ConfigError(f"node {host} cannot run the harness ({reason})", remedy)

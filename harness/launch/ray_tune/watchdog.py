@@ -20,6 +20,7 @@ import ray
 from harness.core.lease import LeaseOwner, last_heartbeat_ns, read_lease
 from harness.core.text import Say, format_duration
 from harness.execution.progress_file import RunProgress, read_last_copy_time, read_progress
+from harness.launch import START_TIMEOUT_S
 from harness.launch.driver import TrialSetup
 from harness.launch.native_output import STACK_SIGNAL
 from harness.launch.ray_cluster import pin_to_node
@@ -28,7 +29,6 @@ from harness.planning.plan import PlannedRun
 from harness.planning.simulation import predict_run_hours
 
 POLL_INTERVAL_S = 60.0
-START_TIMEOUT_S = 1800.0  # for imports, the GPU's self-test and NCCL's set-up, which precede the run's lease
 HEARTBEAT_TIMEOUT_S = 900.0  # for a process that does not renew its lease
 COMPILE_TIMEOUT_S = 7200.0  # for work that reports no progress, such as compiling before the first step
 # Training has stalled after the usual duration of this many steps. The minimum allows for a kNN accuracy.

@@ -19,12 +19,12 @@ from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.paths import output_root, project_root, refuse_links
 from harness.core.text import print_line
+from harness.launch import START_TIMEOUT_S
 from harness.planning.machines import read_machines
 from harness.planning.site import Site
 
 JOB_SCRIPT = "cluster/slurm/job.sbatch"
 REQUEUE_VARIABLE = "HARNESS_REQUEUE_FILE"  # set by the job script, which requeues the job once this file exists
-JOIN_TIMEOUT_S = 300.0  # loading Python from shared storage on many nodes at once can take minutes
 
 # the options within each group are mutually exclusive in sbatch
 GPU_OPTIONS = ("gpus", "gpus-per-node", "gres")
@@ -232,12 +232,15 @@ def is_job_short_of_nodes(alive: int) -> bool:
     return is_in_job() and alive < int(os.environ["SLURM_NNODES"])
 
 
-def wait_for_nodes(wanted: int) -> None:
-    """Wait for the nodes to join Ray, up to a timeout, and print their resources; exit if the head never starts."""
+def wait_for_nodes(wanted: int, lost_folder: Path) -> None:
+    """Wait for the nodes to join Ray, up to a timeout, and print their resources; exit if the head never starts.
+
+    The job script creates a file in `lost_folder` for each node that will not join.
+    """
     import ray  # noqa: PLC0415  # takes seconds, and submitting needs no Ray
 
     address = os.environ["RAY_ADDRESS"]
-    deadline = time.monotonic() + JOIN_TIMEOUT_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     while not ray.is_initialized():
         try:
             ray.init(address, log_to_driver=False, logging_level="ERROR")
@@ -248,7 +251,8 @@ def wait_for_nodes(wanted: int) -> None:
 
     while True:
         nodes = [node for node in ray.nodes() if node["Alive"]]
-        if len(nodes) >= wanted or time.monotonic() > deadline:
+        accounted = {node["NodeName"] for node in nodes} | set(os.listdir(lost_folder))
+        if len(accounted) >= wanted or time.monotonic() > deadline:
             break
         time.sleep(1)
 
@@ -259,4 +263,4 @@ def wait_for_nodes(wanted: int) -> None:
 
 
 if __name__ == "__main__":
-    wait_for_nodes(int(sys.argv[1]))
+    wait_for_nodes(int(sys.argv[1]), Path(sys.argv[2]))

@@ -103,7 +103,7 @@ class FakeCluster:
 
     def _get(self, answer: tuple[str, Task], timeout: float) -> object:
         name, task = answer
-        assert timeout <= ray_cluster.NODE_TIMEOUT_S
+        assert timeout <= ray_cluster.START_TIMEOUT_S
         try:
             with patch("platform.node", return_value=name), patch("socket.gethostname", return_value=name):
                 return self.nodes[name](task)
@@ -128,7 +128,7 @@ def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
         pytest.param(without_fabric_manager, "802", id="CUDA error"),
         pytest.param(with_old_cudnn, "(9, 1, 0)", id="old cuDNN"),
         pytest.param(without_mount, "sweep-", id="missing mount"),
-        pytest.param(Mock(side_effect=GetTimeoutError), f"{ray_cluster.NODE_TIMEOUT_S:g}", id="no response"),
+        pytest.param(Mock(side_effect=GetTimeoutError), f"{ray_cluster.START_TIMEOUT_S:g}", id="no response"),
         pytest.param(Mock(side_effect=WorkerCrashedError), "died", id="crash"),
     ],
 )

@@ -14,7 +14,7 @@ from tests.support.processes import Child
 # Node N has N + 1 cores and N + 1 GPUs. A step inherits the job's --gpus, and is refused if its node has fewer.
 # UNUSABLE_OPTION names an option with which this version of SLURM does not start a step.
 SRUN = """
-import os, pathlib, sys
+import os, sys
 words, options = sys.argv[1:], {}
 while words[0].startswith("--"):
     name, _, options[name] = words.pop(0)[2:].partition("=")
@@ -22,7 +22,6 @@ size = str(int(options["nodelist"][-1]) + 1)
 gpus = options.get("gpus", os.environ.get("SLURM_GPUS", options.get("gpus-per-node", size))).removeprefix("a100:")
 if int(gpus) > int(size) or os.environ.get("UNUSABLE_OPTION") in options:
     sys.exit("srun: error: Unable to create step: Invalid generic resource (gres) specification")
-(pathlib.Path(__file__).parent / f"step.{os.getpid()}").touch()
 told = {"SLURMD_NODENAME": options["nodelist"], "SLURM_CPUS_ON_NODE": size, "SLURM_GPUS_ON_NODE": gpus}
 os.execvpe(words[0], words, os.environ | told)
 """
@@ -46,17 +45,11 @@ if "--partition=mian" in sys.argv:
 (pathlib.Path(__file__).parent / "queued").write_text(json.dumps([sys.argv[1:], dict(os.environ)]))
 print("17;test")
 """
-# The signal reaches the task of each step, but not its children.
-SCANCEL = """
-import contextlib, os, pathlib, signal, sys
-(pathlib.Path(__file__).parent / "signalled").write_text(sys.argv[-1])
-for step in pathlib.Path(__file__).parent.glob("step.*"):
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(int(step.suffix[1:]), signal.Signals[sys.argv[1].replace("--signal=", "SIG")])
-"""
 SINFO = """
 import os, sys
 nodes = [f"node{index}" for index in range(int(os.environ.get("PARTITION_SIZE", "8")))]
+if "--states=down" in sys.argv:
+    sys.exit(print(os.environ.get("DOWN", "")))
 print(*(nodes if "--Node" in sys.argv else ["127.0.0.1"]), sep="\\n")
 """
 # The user has excluded node7.
@@ -81,7 +74,7 @@ class FakeSlurm:
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True)
         self.folder = folder
-        programs = {"srun": SRUN, "scontrol": SCONTROL, "scancel": SCANCEL, "sinfo": SINFO, "squeue": SQUEUE}
+        programs = {"srun": SRUN, "scontrol": SCONTROL, "sinfo": SINFO, "squeue": SQUEUE}
         for name, program in (programs | {"sbatch": SBATCH}).items():
             write_program(folder / name, program)
         self.state("RUNNING")
