@@ -163,23 +163,32 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return parsed
 
 
+def _run_command(words: list[str]) -> int:
+    """Run a command here, as a new SLURM job, or on all nodes of the job that this process is in."""
+    options = vars(parse_arguments(words))
+    command = options.pop("command")
+    if "command_line" in options:
+        options["command_line"] = shlex.join(["harness", *words])
+    uses_ray = options.pop("uses_ray", False) and not (options.get("debug") or options.get("dry_run"))
+    submission = options.pop("submission", None)
+    if submission and (gpus := submission.count_planned_gpus(options)):
+        options["gpus"] = gpus
+    elif submission:
+        return submission.submit(words, options)
+    if uses_ray:
+        code: int | None = import_module("harness.launch.slurm.allocation").attach_to_job(words)  # keeps --help fast
+        if code is not None:
+            return code
+    return command(**options)
+
+
 @hide_working_folder()
 def main(arguments: list[str] | None = None) -> int:
     """Run one command and return its exit code; print errors that the user can fix as one line on stderr."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # print ? instead of letters that the terminal cannot show, such as β
     try:
-        words = sys.argv[1:] if arguments is None else arguments
-        options = vars(parse_arguments(words))
-        command = options.pop("command")
-        if "command_line" in options:
-            options["command_line"] = shlex.join(["harness", *words])
-        submission = options.pop("submission", None)
-        if submission and (gpus := submission.count_planned_gpus(options)):
-            options["gpus"] = gpus
-        elif submission:
-            return submission.submit(words, options)
-        return command(**options)
+        return _run_command(sys.argv[1:] if arguments is None else arguments)
     except UserError as error:
         print(f"harness: {escape_controls(error)}", file=sys.stderr)
         return 2

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Run any command on a Ray cluster made of this job's nodes. `--submit` uses this script; you can also submit it directly:
 #   sbatch --nodes=2 --gpus-per-node=8 --cpus-per-gpu=12 cluster/slurm/job.sbatch make table5b PROFILE=imagenet
+# Inside your own job, `job.sbatch --attach COMMAND` does the same, but never requeues the job.
 # The script requests no resources itself, because SLURM rejects conflicting options such as --mem and --mem-per-gpu.
 #SBATCH --job-name=byol
 #SBATCH --signal=B:TERM@120
@@ -11,6 +12,9 @@ set -euo pipefail
 # One job of an array has the id of the whole array, so SLURM's commands must get the form ARRAY_INDEX.
 job=$SLURM_JOB_ID
 [ -z "${SLURM_ARRAY_JOB_ID:-}" ] || job=${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID
+
+is_attached=''
+if [ "${1:-}" = --attach ]; then is_attached=yes && shift; fi
 
 say() { printf 'slurm: %s\n' "$*"; }
 fail() { say "$*" && exit 2; }
@@ -116,6 +120,7 @@ supervise() {
   while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do
     # do not wait for the end, because the job may be killed without warning
     if [ -e "$HARNESS_PROGRESS_FILE" ] && [ -e "$wasted_file" ]; then rm -f "$wasted_file"; fi
+    if [ -d "$folder/lost" ] && [ $((SECONDS % 10)) = 9 ]; then note_lost_nodes; fi
     sleep 0.5
   done
   kill -TERM $! 2>/dev/null
@@ -166,6 +171,10 @@ if [ -z "${HARNESS_LAUNCHER:-}" ]; then
   command -v "$1" >/dev/null || fail "$1: command not found; give the full command, for example: make table5b PROFILE=imagenet"
 fi
 say "job $job on $SLURM_JOB_NODELIST${SLURM_RESTART_COUNT:+, restart $SLURM_RESTART_COUNT}"
+SLURM_NNODES=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | wc -l) # inside a step, it counts the step's nodes
+export SLURM_NNODES
+# Ray gets all cores and GPUs of a node, however the job divides them among its tasks.
+unset SLURM_{CPUS,GPUS,TRES}_PER_TASK SRUN_CPUS_PER_TASK SLURM_NTASKS_PER_{GPU,TRES} SLURM_{GPU,TRES}_BIND
 ulimit -Sn "$(ulimit -Hn)" # Ray needs a connection for each process; srun passes the limit on
 RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
 # Without a token, anyone who can reach Ray could execute code as this user. The token is never written to a file.
@@ -179,7 +188,7 @@ wasted_file=$PWD/slurm-$job.wasted # why each allocation since the last progress
 [ "${SLURM_RESTART_COUNT:-0}" != 0 ] || rm -f "$wasted_file" # SLURM reuses the ids of jobs
 trap 'rm -rf "$folder"' EXIT
 is_signalled=''
-trap 'is_signalled=yes; : >>"$HARNESS_REQUEUE_FILE"' TERM
+trap 'is_signalled=yes; : >>"$HARNESS_REQUEUE_FILE"' TERM INT
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
 declare -A steps
@@ -188,19 +197,24 @@ for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
   steps[$node]=$!
 done
 head_step=${steps[$SLURMD_NODENAME]}
-mkdir "$folder/lost"
-(while sleep 10 && [ -d "$folder/lost" ]; do note_lost_nodes; done &>/dev/null &)
+mkdir "$folder/lost" # it exists while the job waits for its nodes
 supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" "$folder/lost" && rm -r "$folder/lost" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
 if [ -e "$HARNESS_PROGRESS_FILE" ] || [ "$code" = 0 ]; then rm -f "$wasted_file"; fi
 
-# SLURM would log SIGTERM as an error. srun may wait for ever for the task of a lost node, so the wait is limited.
+# srun passes the signal on, and would log SIGTERM as an error. srun may wait for ever for the task of a lost node, so the wait is limited.
 for _ in {1..15}; do
   [ -n "$(jobs -pr)" ] || break
-  scancel --signal=USR1 "$job" 2>/dev/null &
+  jobs -pr | xargs -r kill -USR1 2>/dev/null
   sleep 1
 done
+
+if [ -n "$is_attached" ]; then
+  jobs -pr | xargs -r kill -KILL 2>/dev/null # the job goes on, so SLURM would not end these steps
+  [ "$code" = 0 ] || [ ! -e "$HARNESS_REQUEUE_FILE" ] || say "stopped; repeat the command to resume from the last checkpoints"
+  exit "$code"
+fi
 
 [ "$code" != 0 ] || exit 0
 is_node_faulty=$(cat "$HARNESS_REQUEUE_FILE" 2>/dev/null)

@@ -26,7 +26,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     add_json(parser)
     add_submit_arguments(parser, Submission(check_job))
-    parser.set_defaults(command=doctor)
+    parser.set_defaults(command=doctor, uses_ray=True)
 
 
 def doctor(json: bool, **arguments: Any) -> int:

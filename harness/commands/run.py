@@ -18,8 +18,9 @@ from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.settings.names import name_evaluation_settings
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice, unique_notices
+from harness.launch.driver import NoGpuError
 from harness.launch.slurm.job_array import LeftToPeersError
-from harness.launch.slurm.submit import Job
+from harness.launch.slurm.submit import Job, name_program
 from harness.planning.estimate import Estimate
 from harness.study.resolve import Trust
 from harness.study.resolved import ResolvedStudy
@@ -52,7 +53,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
     parser.add_argument("--frozen-config", type=Path, metavar="FOLDER", help="run the config that --submit has saved")
     add_submit_arguments(parser, Submission(check_job, allows_array=True, plans_for_gpus=True))
-    parser.set_defaults(command=run, command_name=parser.prog.split()[-1], command_line="")
+    parser.set_defaults(command=run, command_name=parser.prog.split()[-1], command_line="", uses_ray=True)
 
 
 @unique_notices()
@@ -106,6 +107,12 @@ def _run_and_print(study: ResolvedStudy, command_line: str, debug: bool, redo_ch
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
+    except NoGpuError as error:
+        if not command_line or "SLURM_JOB_ID" in os.environ:
+            raise
+        gpus = "" if "gpu" in (study.site.sbatch or "") else " --nodes 8 --gpus-per-node 8"
+        command = f"{name_program()}{command_line.removeprefix('harness')} --submit{gpus}"
+        raise ConfigError(error.problem, f"on a SLURM cluster, run `{command}`; {error.remedy}") from None
     except LeftToPeersError as end:
         print_line(f"{end}, and the last job writes the report; `harness status` shows their progress")
     return 0

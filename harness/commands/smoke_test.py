@@ -20,7 +20,7 @@ from harness.tracking.records import Record
 def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     add_submit_arguments(parser, Submission(check_job))
-    parser.set_defaults(command=smoke_test)
+    parser.set_defaults(command=smoke_test, uses_ray=True)
 
 
 def smoke_test(**arguments: Any) -> int:

@@ -27,6 +27,10 @@ from harness.tracking.records import RunsFolder, write_spec
 SPEC_WRITER_THREADS = 16  # how many specs are written at the same time
 
 
+class NoGpuError(ConfigError):
+    """Raised if runs that are meant for GPUs would train on CPUs for weeks."""
+
+
 @dataclass(frozen=True)
 class Outcome:
     """The final statuses of a command's runs, and the GPUs that were available.

@@ -22,9 +22,11 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, UserError, first_line
 from harness.core.parallel_map import usable_cores
-from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
+from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, display_path, project_root, runs_from_working_folder
 from harness.core.text import mask_secrets, print_notice
 from harness.launch import RAY_ENVIRONMENT, START_TIMEOUT_S
+from harness.launch.slurm.allocation import has_several_nodes
+from harness.launch.slurm.submit import JOB_SCRIPT
 from harness.planning.gpus import Resources, describe_resources
 from harness.planning.machines import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
 
@@ -65,6 +67,9 @@ def connect_to_ray(address: str | None) -> Iterator[bool]:
     The working directory changes while Ray starts, so no thread that resolves a path may be running.
     """
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
+    if address is None and has_several_nodes():  # a command has attached itself to the job by now
+        script = display_path(project_root() / JOB_SCRIPT)
+        print_notice(f"using one node of this SLURM job; `bash {script} --attach python YOUR_SCRIPT` uses all")
     with ExitStack() as stack:
         # Ray adds the working directory to its workers' sys.path, which could run code from a downloaded folder.
         folder = os.curdir if runs_from_working_folder() else sys.prefix

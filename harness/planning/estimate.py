@@ -47,6 +47,7 @@ from harness.tracking.code_version import current_commit, name_files
 from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, list_code_copies
 from harness.tracking.run_index import read_index
 
+MOST_CPU_HOURS = 1000  # core-hours; more work that is meant for GPUs runs on CPUs only on request
 NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
 
 
@@ -72,8 +73,11 @@ class Estimate:
 
     @property
     def needs_gpus(self) -> bool:
-        """Return whether any pretraining run is missing and the plan targets GPUs."""
-        return self.plan.speeds.machine.memory_gb is not None and any(run.spec.is_pretraining for run in self.todo)
+        """Return whether the plan targets GPUs, and would take too long on CPUs for that to be the user's intent."""
+        if self.plan.speeds.machine.memory_gb is None:
+            return False
+        on_cpu = MachineSpeeds(find_machine("cpu", "the CPU"))
+        return sum(run.estimate_cost(self.plan.specs, on_cpu).device_hours for run in self.todo) > MOST_CPU_HOURS
 
     @property
     def device_hours(self) -> float:

@@ -46,13 +46,15 @@ if is_failing:
     os.makedirs(f"{folder}/session_latest/logs", exist_ok=True)
     pathlib.Path(folder, "session_latest/logs/raylet.out").write_text("Check failed: no agent\\n")
     sys.exit("no memory")
+if os.environ["SLURMD_NODENAME"] == os.environ.get("DOWN"):
+    time.sleep(600)
 if "--head" in sys.argv:
     head = socket.create_server(("127.0.0.1", int(os.environ["RAY_ADDRESS"].rpartition(":")[2])))
 record(os.environ["SLURMD_NODENAME"])
 time.sleep(600)
 """
 WAIT_FOR_NODES = """
-while "NODES_WAIT" in os.environ or not (os.path.exists("node0") and os.path.exists("node1")):
+while "NODES_WAIT" in os.environ or not {"node0", "node1"} <= {*os.listdir(), *os.listdir(sys.argv[-1])}:
     time.sleep(0.02)
 """
 
@@ -206,7 +208,6 @@ def test_a_job_of_an_array_leaves_a_faulty_node_and_touches_no_other_job(user: S
         Path(user.recorded("command")[1]["HARNESS_REQUEUE_FILE"]).write_text("on another node")
         log, _ = job.communicate()
     assert user.slurm.asked == [f"requeue {JOB}_3", f"update JobId={JOB} ExcNodeList=node0,node7"], log
-    assert (user.slurm.folder / "signalled").read_text() == f"{JOB}_3"
 
 
 def test_an_array_keeps_half_of_its_partition(user: Submitter) -> None:
@@ -216,6 +217,19 @@ def test_an_array_keeps_half_of_its_partition(user: Submitter) -> None:
         Path(user.recorded("command")[1]["HARNESS_REQUEUE_FILE"]).write_text("on another node")
         log, _ = job.communicate()
     assert user.slurm.asked == [f"requeue {JOB}_3"], log
+
+
+def test_attached_to_a_users_job_the_script_ends_its_own_steps_and_never_requeues(user: Submitter) -> None:
+    code, log = user.finish("--attach", "harness", stop_after="command")
+    assert (code, user.slurm.asked) == (143, []), log
+    assert user.recorded("node1")[1]["RAY_ADDRESS"] == user.recorded("command")[1]["RAY_ADDRESS"]
+    assert not processes_with(str(user.slurm.folder))
+
+
+@pytest.mark.soak
+def test_the_job_does_not_wait_for_a_node_that_slurm_reports_as_down(user: Submitter) -> None:
+    code, log = user.finish("harness", CODE="0", DOWN="node1")
+    assert code == 0, log
 
 
 def test_a_slow_start_of_ray_is_retried_on_every_node(user: Submitter) -> None:

@@ -324,6 +324,36 @@ def test_an_array_continues_a_stopped_job(slurm: RealSlurm, undisturbed: dict[st
     assert rows == len(declared_cell_ids("5b")) + 1, "MLflow must have one row for each cell, and one for the tables"
 
 
+def test_a_users_own_batch_script_uses_both_nodes_and_resumes_after_a_cancellation(
+    slurm: RealSlurm, undisturbed: dict[str, Any]
+) -> None:
+    """Another step of the job must outlive the command."""
+    table = shrink("make table5b PROFILE=imagenet CELL=byol HARNESS_HOME=/shared/own")
+    script = f"srun --overlap --nodes=1 --ntasks=1 sleep 1000 & {table} && kill -0 $! && echo still sleeping"
+    command = f"sbatch --nodes=2 --exclusive --wrap={shlex.quote(script)}"
+    cancelled = slurm.submit(command)
+    pause_workers(slurm, cancelled, "own")
+    slurm.run(f"scancel {cancelled}")
+    assert list_ray_starts(slurm.finish(cancelled, "CANCELLED"))
+    assert "running" not in slurm.run("make status HARNESS_HOME=/shared/own")
+
+    log = slurm.finish(slurm.submit(command))
+    assert "still sleeping" in log
+    results = slurm.read_results("own")
+    assert results == {key: undisturbed[key] for key in results} != {}
+    assert not slurm.list_leftovers()
+
+
+@pytest.mark.usefixtures("table_log")
+@pytest.mark.parametrize("resources", ["--nodes=2 --exclusive", "--gpus=3 --cpus-per-gpu=1"])
+def test_salloc_names_a_command_that_uses_both_nodes(slurm: RealSlurm, resources: str) -> None:
+    table = shrink("make table5b PROFILE=imagenet")
+    salloc = f"HARNESS_HOME=/shared/table salloc {resources}"
+    (advised,) = re.findall(r"`(srun .*?)`", slurm.run(f"{salloc} {table}", check=False))
+    assert advised in slurm.run(f"{salloc} srun {table}", check=False)
+    assert list_ray_starts(slurm.run(f"{salloc} {advised}"))
+
+
 def test_an_idle_job_of_an_array_does_not_wait(slurm: RealSlurm) -> None:
     """Pause the only pretraining run, so that the other job has to end before it."""
     array = slurm.submit(make_table("idle", "CELL=byol NODES=1 JOBS=2 SBATCH=--exclusive"))

@@ -119,7 +119,8 @@ def test_gpu_pretraining_is_submitted_only_with_a_gpu_count(
 ) -> None:
     profile = "profile: large\nextends: laptop\ndescription: the digits, on GPUs\nmachine: a100\n"
     Path("experiments/profiles/large.yaml").write_text(profile)
-    code = main([*command.split(), "5b", "--cell=byol", "--profile=large", "--submit"])
+    long = ["--set", "backbone=resnet50", "image_size=224", "epochs=10000"]
+    code = main([*command.split(), "5b", *long, "--cell=byol", "--profile=large", "--submit"])
     assert (code, sbatch_log.exists()) == (0 if is_queued else 2, is_queued)
     if not is_queued:
         assert "GPUS_PER_NODE=" in capsys.readouterr().err

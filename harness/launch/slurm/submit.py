@@ -17,7 +17,7 @@ from typing import Any
 
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
-from harness.core.paths import output_root, project_root, refuse_links
+from harness.core.paths import display_path, output_root, project_root, refuse_links
 from harness.core.text import print_line
 from harness.launch import START_TIMEOUT_S
 from harness.planning.machines import read_machines
@@ -42,6 +42,7 @@ class Job:
         environment: The environment variables of the job.
         names_gpus: Whether the site or the command says how many GPUs the job gets, even if the number is 0.
         count: The number of jobs that `--jobs` asks for.
+        chooses_cpus: Whether the job asks for 0 GPUs, although its runs are meant for GPUs.
 
     """
 
@@ -49,6 +50,7 @@ class Job:
     environment: Mapping[str, str]
     names_gpus: bool
     count: int
+    chooses_cpus: bool = False
 
     @property
     def gpus(self) -> dict[str, Any]:
@@ -80,7 +82,10 @@ class Job:
 
     def sbatch_command(self, words: Sequence[str]) -> list[str]:
         script = str(project_root() / JOB_SCRIPT)
-        return ["sbatch", "--parsable", "--export=ALL", *self.flags, script, "harness", *words]
+        program = ["harness"]
+        if self.chooses_cpus:  # SLURM would unset the variable if it were in the job's environment
+            program = ["env", "CUDA_VISIBLE_DEVICES=", *program]
+        return ["sbatch", "--parsable", "--export=ALL", *self.flags, script, *program, *words]
 
     def submit(self, words: Sequence[str]) -> str:
         """Queue `harness` with these arguments, and return the job id; raise ConfigError if SLURM refuses."""
@@ -114,12 +119,21 @@ def prepare_job(site: Site, overrides: Mapping[str, str], uses_gpus: bool) -> Jo
     if "output" not in options:  # SLURM appends to its log, even through a link that a download has brought
         refuse_links(Path().glob("slurm-*.out"))
 
-    environment = dict(os.environ)
-    environment["PATH"] = sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"]
+    environment = put_harness_on_path(os.environ)
     environment[SITE_VARIABLES["launcher"]] = site.launcher or ""
     if site.launcher and output_root() == project_root():  # a container has its own code, and trusts no checkout
         environment["HARNESS_ROOT"] = str(project_root())
     return Job(options, environment, _names_gpus(of_site | further | named), count)
+
+
+def put_harness_on_path(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which `harness` and `ray` are those of this Python."""
+    return {**environment, "PATH": sysconfig.get_path("scripts") + os.pathsep + environment["PATH"]}
+
+
+def name_program() -> str:
+    """Return how the user's shell can call `harness`; `make` does not put it on the PATH."""
+    return "harness" if shutil.which("harness") else display_path(Path(sysconfig.get_path("scripts"), "harness"))
 
 
 def _names_gpus(options: Mapping[str, str]) -> bool:

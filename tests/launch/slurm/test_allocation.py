@@ -1,0 +1,57 @@
+"""Check what a command does inside a job that the user has started; test_real_slurm.py has real jobs."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.launch.slurm.allocation import attach_to_job
+from tests.support.messages import mentions
+from tests.support.programs.slurm import write_program
+
+COMMAND = ["run", "table5b", "--profile", "imagenet"]
+
+
+@pytest.fixture(autouse=True)
+def batch_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Set the variables of a batch script on eight nodes, and replace bash by a program that notes its arguments."""
+    write_program(tmp_path / "srun", "")
+    note = f"import json, sys; json.dump(sys.argv[1:], open('{tmp_path}/started', 'w')); sys.exit(7)"
+    write_program(tmp_path / "bash", note)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    for name, value in {"SLURM_JOB_ID": "17", "SLURM_JOB_NODELIST": "node[1-8]", "SLURMD_NODENAME": "node1"}.items():
+        monkeypatch.setenv(name, value)
+
+
+def test_a_batch_script_runs_the_command_on_all_nodes(tmp_path: Path) -> None:
+    assert main(COMMAND) == 7
+    script, *words = json.loads((tmp_path / "started").read_text())
+    assert script.endswith("cluster/slurm/job.sbatch")
+    assert words == ["--attach", "harness", *COMMAND]
+
+
+def test_a_dry_run_starts_nothing(tmp_path: Path) -> None:
+    assert main([*COMMAND, "--dry-run"]) == 0
+    assert not (tmp_path / "started").exists()
+
+
+@pytest.mark.parametrize(("name", "value"), [("RAY_ADDRESS", "local"), ("SLURM_JOB_NODELIST", "node1")])
+def test_one_node_needs_no_job_script(name: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(name, value)
+    assert attach_to_job(COMMAND) is None
+
+
+@pytest.mark.parametrize("place", ["salloc", "each task of srun"])
+def test_elsewhere_the_command_stops_with_a_command_that_works(
+    place: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    if place == "salloc":
+        monkeypatch.delenv("SLURMD_NODENAME")
+    else:
+        monkeypatch.setenv("SLURM_STEP_NUM_TASKS", "8")
+    assert main(COMMAND) == 2
+    assert mentions(capsys.readouterr().err, "srun", "--ntasks=1", " ".join(COMMAND))
