@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import gc
 import json
-from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,13 +19,15 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
-from harness.core.errors import ConfigError, UserError, describe_error
+from harness.core.errors import ConfigError, describe_error
 from harness.core.files import shared_path_exists, write_json
 from harness.data.augmentation.augment import make_views_torch
 from harness.data.augmentation.random_params import JITTER_ORDERS, ViewParams, crop_flip_view, draw_view_params
 from harness.evaluation.end_to_end import NetworkMethod
 from harness.evaluation.running import import_runner
 from harness.execution.compiled_runs import (
+    EAGER_REMEDY,
+    MOST_EAGER_HOURS,
     SHALLOWER_RESNETS,
     describe_compiled_code,
 )
@@ -53,7 +54,6 @@ from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
-MOST_EAGER_HOURS = 24  # GPU-hours; longer work does not fall back to eager mode, which takes about twice as long
 CHECK_VERSION = 2  # raise it when the check compares more, so that older verdicts are not trusted
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
 EVALUATION_IMAGES = 8  # per batch; few, because segmentation images are large
@@ -85,35 +85,28 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
 
 
 def _find_obstacle(spec: RunSpec, context: RunContext) -> tuple[str, float] | None:
-    """Return why this process cannot compile a run, and the command's GPU-hours that it cannot compile; else None."""
+    """Return why this process cannot compile a run, and the GPU-hours of all runs with this obstacle; else None."""
     if missing := compiler_warning(torch.device(context.device)):
         return missing, sum(context.compiled_hours.values())
     cause = _read_verdict(spec, context)
-    return (cause, _sum_eager_hours(context, with_unchecked=True)) if cause else None
+    return (cause, _count_hours(spec, context)) if cause else None
 
 
-def _sum_eager_hours(context: RunContext, *, with_unchecked: bool) -> float:
-    """Return the GPU-hours of the command's runs whose code has not passed the check on this type of GPU."""
+def _count_hours(spec: RunSpec, context: RunContext) -> float:
+    """Return the GPU-hours of the command's runs that compile the same code as this run."""
     runs = context.runs_folder
-    total = 0.0
+    own = _describe_check(spec, context)
     for key, hours in context.compiled_hours.items():
-        spec = read_training_spec(runs, read_spec(runs, key, RunSpec))
-        if (with_unchecked or shared_path_exists(_verdict_file(spec, context))) and _read_verdict(spec, context):
-            total += hours
-    return total
-
-
-def check_compilations(keys: Iterable[str], context: RunContext) -> list[str]:
-    """Check the compiled code of these runs, and return their different notes."""
-    notes = [check_compilation(key, context) for key in keys]
-    return [note for note in dict.fromkeys(notes) if note]
+        if _describe_check(read_training_spec(runs, read_spec(runs, key, RunSpec)), context) == own:
+            return hours
+    return 0.0
 
 
 def check_compilation(key: str, context: RunContext) -> str | None:
     """Store a verdict for the compiled code of a run, unless there is one; return a note if it will not be compiled.
 
-    Raises UserError, and stores nothing, if the check cannot be completed. Raises ConfigError in place of the note if
-    more than MOST_EAGER_HOURS of work would not be compiled.
+    Nothing is stored if the check cannot be completed. Raises ConfigError in place of the note if the runs with this
+    code take more than MOST_EAGER_HOURS.
     """
     device = torch.device(context.device)
     if missing := compiler_warning(device):
@@ -129,17 +122,16 @@ def check_compilation(key: str, context: RunContext) -> str | None:
             with explain_compiler_failure():
                 differences = _compare(key, spec, context)
                 differences["colour augmentation"] = _compare_colours(spec, device)
-        except UserError:
-            raise
         except Exception as error:  # such as a full GPU; it says nothing about the compiler's numbers
-            problem = f"the compiled code of {key} cannot be checked ({describe_error(error)})"
-            raise ConfigError(problem, SWITCH_REMEDY) from error
+            reason = error.problem if isinstance(error, ConfigError) else describe_error(error)
+            problem = f"the compiled code of {key} cannot be checked ({reason})"
+            return _accept_eager_mode(problem, _count_hours(spec, context))
         if device.type == "cuda":  # leave its memory to the runs
             gc.collect()
             torch.cuda.empty_cache()
         write_json(path, {"code": _describe_check(spec, context), "differences": differences})
     cause = _read_verdict(spec, context)
-    return _accept_eager_mode(cause, _sum_eager_hours(context, with_unchecked=False)) if cause else None
+    return _accept_eager_mode(cause, _count_hours(spec, context)) if cause else None
 
 
 def _accept_eager_mode(cause: str, hours: float) -> str:
@@ -148,7 +140,7 @@ def _accept_eager_mode(cause: str, hours: float) -> str:
         problem = (
             f"more than {MOST_EAGER_HOURS} GPU-hours of work cannot be compiled, and would be much slower: {cause}"
         )
-        raise ConfigError(problem, "or set HARNESS_COMPILE=0 to accept the slower runs")
+        raise ConfigError(problem, EAGER_REMEDY)
     return f"not compiled (slower): {cause}"
 
 

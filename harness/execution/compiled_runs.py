@@ -16,6 +16,8 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import find_backbone, find_own_normalisation
 from harness.specs.pretraining import PretrainSpec
 
+MOST_EAGER_HOURS = 24  # GPU-hours; longer work does not fall back to eager mode, which takes about twice as long
+EAGER_REMEDY = "to accept slower runs, repeat the command with HARNESS_COMPILE=0 once its other runs have finished"
 # The ResNets that only repeat the blocks of a shallower one, which is checked in their place.
 SHALLOWER_RESNETS = {"resnet34": "resnet18", "resnet101": "resnet50", "resnet152": "resnet50", "resnet200": "resnet50"}
 

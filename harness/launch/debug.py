@@ -15,7 +15,7 @@ from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import describe_error
 from harness.core.parallel_map import usable_cores
 from harness.core.text import Say
-from harness.execution.compile_check import check_compilations
+from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, write_specs
@@ -46,7 +46,8 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
     if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray session, as in a notebook
         del os.environ["PYTHONBREAKPOINT"]
     context = replace(context, compiled_hours=list_compile_checks(plan, resources))
-    for note in check_compilations(context.compiled_hours, context):
+    notes = [check_compilation(key, context) for key in context.compiled_hours]
+    for note in dict.fromkeys(filter(None, notes)):
         say(note)
 
     queue = RunQueue(plan, site.runs)

@@ -181,7 +181,7 @@ def test_a_failing_compiler_is_an_error_and_no_verdict(
 ) -> None:
     key = write_spec(runs, tiny_specs[0])
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        check(key, run_context, refuse_to_compile)
+        check(key, replace(run_context, compiled_hours={key: 25.0}), refuse_to_compile)
     assert list_verdicts(runs) == []
     with use_compiler(refuse_to_compile), pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
         execute_run(key, replace(run_context, compiles=True))
@@ -199,8 +199,9 @@ def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     noise = [torch.full((16, 3, 16, 16), torch.nan)] * 2
     monkeypatch.setattr(compile_check, "_draw_noise", Mock(side_effect=failure, return_value=noise))
+    key = write_spec(runs, tiny_specs[0])
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
-        check(write_spec(runs, tiny_specs[0]), run_context)
+        check(key, replace(run_context, compiled_hours={key: 25.0}))
     assert list_verdicts(runs) == []
 
 
@@ -319,17 +320,30 @@ def test_a_gpu_without_a_c_compiler_is_named_and_not_checked(
         decide_compilation(tiny_specs[0], replace(run_context, compiled_hours={"one": 15.0, "other": 15.0}))
 
 
-def test_wrong_numbers_stop_a_command_only_if_the_affected_runs_are_long(
+def test_wrong_numbers_refuse_a_configuration_only_if_its_runs_are_long(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compile_check, "_compare", lambda *_: {"gradient": 2.0})
     monkeypatch.setattr(compile_check, "_compare_colours", lambda *_: 0.0)
     key = write_spec(runs, tiny_specs[0])
     other = write_spec(runs, tiny_specs[1])
-    run_context = replace(run_context, compiled_hours={key: 20.0, other: 20.0})
-    assert "gradient" in check_compilation(key, run_context)
+    run_context = replace(run_context, compiled_hours={key: 20.0, other: 25.0})
     with raises_naming(ConfigError, "gradient", "HARNESS_COMPILE=0"):
         check_compilation(other, run_context)
+    assert "gradient" in check_compilation(key, run_context)
+    assert not decide_compilation(tiny_specs[0], run_context)[0]
+
+
+def test_short_work_runs_eagerly_after_an_exception_in_its_check(
+    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compile_check, "_compare", Mock(side_effect=RuntimeError("no such kernel")))
+    short, long = (write_spec(runs, spec) for spec in tiny_specs)
+    run_context = replace(run_context, compiled_hours={short: 5.0, long: 1000.0})
+    assert "no such kernel" in check_compilation(short, run_context)
+    assert not decide_compilation(tiny_specs[0], run_context)[0]
+    with raises_naming(ConfigError, "no such kernel"):
+        check_compilation(long, run_context)
 
 
 def test_long_work_does_not_run_slowly_on_a_type_of_gpu_that_was_not_checked(

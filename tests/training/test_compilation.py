@@ -30,7 +30,8 @@ from harness.training.precision import autocast_networks, parameter_dtype
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.compilers import use_compiler
+from tests.support.compilers import negate_outputs, use_compiler
+from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, initial_state, noise_views, pretrain_spec
 from tests.support.tiers import soak_except
 
@@ -218,3 +219,31 @@ def test_single_tensors_of_a_resnet50_agree_in_float32() -> None:
     differences = compare_training(initial_state(resnet50_spec(precision="float32")), update, "float32")
     print(differences)
     assert 0 < differences["worst tensor"] < compilation.TENSOR_TOLERANCE
+
+
+def _compare_on_this_rank(_rank: int, backend: Callable[..., Any]) -> Differences:
+    """Compare steps of BYOL with negatives, whose batch norms and negatives span both ranks."""
+    state = initial_state(pretrain_spec({**BYOL, "beta": 1.0, "temperature": 0.1}, update=16, statistics=16))
+    assert state.ranks.plan.microbatch == 8
+
+    def update(state: TrainingState, number: int) -> Tensor:
+        state.step = state.total // 2 + number
+        loss, _ = train_step(state, [noise_views(8, seed=2 * number + torch.distributed.get_rank())])
+        return loss
+
+    with use_compiler(backend), patch.object(compilation, "COMPARED_UPDATES", 1):
+        return find_faults(compare_training(state, update, "float32"), "float32")
+
+
+def _trace_forward_and_backward(graph: torch.fx.GraphModule, inputs: list[Tensor]) -> Callable[..., Any]:
+    return torch._dynamo.lookup_backend("aot_eager")(graph, inputs)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "backend", soak_except([_trace_forward_and_backward, negate_outputs], _trace_forward_and_backward)
+)
+def test_compiled_steps_on_two_ranks_equal_eager_steps(backend: Callable[..., Any]) -> None:
+    """The compile check of a command has no process group, so it cannot compare the collectives."""
+    for faults in run_on_two_ranks(_compare_on_this_rank, backend):
+        assert bool(faults) == (backend is negate_outputs), faults

@@ -17,7 +17,7 @@ import torch
 from harness.core.devices import COMPILER_REMEDY, find_missing_compiler, require_gpu
 from harness.core.errors import ConfigError
 from harness.core.text import format_bytes, pluralize
-from harness.execution.compile_check import MOST_EAGER_HOURS
+from harness.execution.compiled_runs import MOST_EAGER_HOURS
 from harness.launch.doctor.check_result import CheckResult, explain_error
 from harness.launch.doctor.loader import check_loader
 from harness.launch.doctor.network import check_network

@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Collection
 from dataclasses import replace
-from itertools import chain
 from typing import Any
 
 import ray
@@ -15,6 +14,7 @@ from harness.core.errors import PROCESS_DIED, ConfigError, describe_error
 from harness.core.files import write_json
 from harness.core.paths import display_path
 from harness.core.text import Say, pluralize
+from harness.execution.compiled_runs import EAGER_REMEDY, MOST_EAGER_HOURS
 from harness.launch.driver import TrialSetup, register_process
 from harness.launch.native_output import list_relevant_lines, move_output_to_log, name_crash, redirect_output
 from harness.launch.ray_cluster import NodeError, UnusableGpuError, avoid_nodes, find_own_node, list_nodes, locate_error
@@ -26,61 +26,69 @@ from harness.planning.gpus import ClusterGpus
 
 def run_compile_checks(
     keys: list[str], setup: TrialSetup, gpus: ClusterGpus, say: Say, faulty: Collection[str] = ()
-) -> None:
-    """Compare compiled and eager code on the GPUs, unless cached; raise UserError if the check cannot run."""
+) -> dict[str, str]:
+    """Compare compiled and eager code on the GPUs, unless cached; return the errors of configurations that cannot run.
+
+    After a failed check, short work runs without compilation. Raises ConfigError if no configuration can run.
+    """
     say(f"checking torch.compile for {pluralize(len(keys), 'configuration')}; this takes minutes the first time")
     gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}.difference(faulty)
     failed_nodes: list[str] = []
-    retries = count_retries(len(gpu_nodes))
-    while True:
-        answers = _ask_gpus_to_check(keys, setup, gpus, say, [*faulty, *failed_nodes])
-        failures = [answer for answer in answers if isinstance(answer, NodeError)]
-        if not failures:
+    notes = []
+    left = keys
+    for retries in reversed(range(1 + count_retries(len(gpu_nodes)))):
+        answers = _ask_gpus_to_check(left, setup, gpus, say, [*faulty, *failed_nodes])
+        notes += [answer for answer in answers.values() if isinstance(answer, str)]
+        failures = {key: answer for key, answer in answers.items() if isinstance(answer, NodeError)}
+        errors = {key: locate_error(*failure.args) for key, failure in failures.items()}
+        left = list(failures)
+        failed_nodes += [node for failure in failures.values() for node in failure.args[1]]
+        if not (left and retries) or gpu_nodes.issubset(failed_nodes):
             break
-        failure = next((one for one in failures if isinstance(one, UnusableGpuError)), failures[0])
-        reason, nodes = failure.args
-        failed_nodes += nodes
-        if not retries or gpu_nodes.issubset(failed_nodes):
-            if isinstance(failure, UnusableGpuError):
-                request_other_node()
-            raise ConfigError(locate_error(reason, nodes))
-        retries -= 1
-        say(f"retrying the check: {locate_error(reason, nodes)}")
-    for note in dict.fromkeys(chain.from_iterable(answers)):
+        say(f"retrying the check: {errors[left[0]]}")
+
+    unusable = [key for key in left if isinstance(failures[key], UnusableGpuError)]
+    if unusable and left == keys:
+        request_other_node()
+        raise ConfigError(errors[unusable[0]])
+    refused = {key: errors[key] for key in left if setup.context.compiled_hours.get(key, 0) > MOST_EAGER_HOURS}
+    if len(refused) == len(keys):
+        raise ConfigError(errors[keys[0]])
+    notes += [f"not compiled (slower): {errors[key]}" for key in left if key not in refused]
+    for note in dict.fromkeys(notes):
         say(note)
+    return refused
 
 
 def _ask_gpus_to_check(
     keys: list[str], setup: TrialSetup, gpus: ClusterGpus, say: Say, avoided: list[str]
-) -> list[Any]:
-    """Divide the checks among the GPUs, and return the notes or the NodeError of each."""
+) -> dict[str, Any]:
+    """Run each check in its own process, so that a crash affects no other; return their notes or NodeErrors."""
     setup = replace(setup, context=replace(setup.context, device="cuda:0", threads=gpus.cores_per_gpu))
     options = {"num_cpus": gpus.cores_per_gpu, "num_gpus": 1, "label_selector": avoid_nodes(avoided)}
     check = ray.remote(max_retries=0, **options)(_check_on_gpu)  # Ray would retry on the same node
-    count = min(len(keys), gpus.count)
-    names = [f"check-{secrets.token_hex(4)}" for _ in range(count)]
-    answers = {}
+    names = {key: f"check-{secrets.token_hex(4)}" for key in keys}
+    answers = dict.fromkeys(keys)
     with Watchdog(setup, say) as watchdog:
-        firsts = {}  # the place of each task's first key
-        for first, name in enumerate(names):
-            watchdog.watch_compile_check(name, len(keys[first::count]))
-            firsts[check.remote(keys[first::count], setup, name)] = first
-        while firsts:
-            (task,), _ = ray.wait(list(firsts))
-            first = firsts.pop(task)
-            hang = watchdog.release(names[first])
-            answers[first] = _read_check(task, keys[first], setup, names[first], hang, say)
-    return [answers[first] for first in range(count)]
+        running = {}
+        for key, name in names.items():
+            watchdog.watch_compile_check(name)
+            running[check.remote(key, setup, name)] = key
+        while running:
+            (task,), _ = ray.wait(list(running))
+            key = running.pop(task)
+            answers[key] = _read_check(task, key, setup, names[key], watchdog.release(names[key]), say)
+    return answers
 
 
-def _check_on_gpu(keys: list[str], setup: TrialSetup, name: str) -> list[str] | NodeError:
-    """Check these runs, and keep the native output with the first. Ray ends the process after a task with a GPU."""
-    redirect_output(setup.context.runs_folder.run_folder(keys[0]), name, rank=0)
+def _check_on_gpu(key: str, setup: TrialSetup, name: str) -> str | NodeError | None:
+    """Check a run, and keep the native output with it. Ray ends the process after a task with a GPU."""
+    redirect_output(setup.context.runs_folder.run_folder(key), name, rank=0)
     register_process(setup, name, rank=0)
     write_json(setup.placement_file(name), {"nodes": [find_own_node()]})
     from harness.launch.ray_tune.trial import check_compiled_code  # noqa: PLC0415  # imports torch
 
-    return check_compiled_code(keys, setup.context)
+    return check_compiled_code(key, setup.context)
 
 
 def _read_check(task: Any, key: str, setup: TrialSetup, name: str, hang: str, say: Say) -> Any:
@@ -97,4 +105,4 @@ def _read_check(task: Any, key: str, setup: TrialSetup, name: str, hang: str, sa
         say(f"  {line}")
     problem = f"could not check the compiled code: {reason} (log: {display_path(log)})"
     failure = UnusableGpuError if hang else NodeError
-    return failure(f"{problem}; HARNESS_COMPILE=0 disables compilation", setup.read_nodes(name))
+    return failure(f"{problem}; {EAGER_REMEDY}", setup.read_nodes(name))

@@ -16,6 +16,7 @@ from pathlib import Path
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
+from harness.execution.compiled_runs import group_by_compiled_code
 from harness.launch.driver import (
     NoGpuError,
     Outcome,
@@ -93,7 +94,8 @@ def execute_plan(
             context = adapt_context(context, plan.missing)
         setup = TrialSetup(context, folder, package_versions(), has_dashboard=dashboard)
         if checks:
-            run_compile_checks(list(checks), setup, gpus, say, faulty)
+            refused = run_compile_checks(list(checks), setup, gpus, say, faulty)
+            _fail_uncompiled_runs(refused, queue, resources, say)
 
         check_nodes = partial(_find_usable_nodes, site, folder, lambda _: None)
         searcher = PlanSearcher(queue, resources, setup, say, faulty, check_nodes)
@@ -143,6 +145,18 @@ def _drop_runs_without_room(queue: RunQueue, site: Site, nodes: list[Node]) -> P
     if not queue.left:
         return plan
     return replace(plan, runs=tuple(run for run in plan.runs if run.key not in queue.ended))
+
+
+def _fail_uncompiled_runs(errors: dict[str, str], queue: RunQueue, resources: dict[str, Resources], say: Say) -> None:
+    """Fail the runs that compile the same code as a run in `errors`, whose check has failed."""
+    compiled = [key for key in queue.left if resources[key].compiles is None]
+    for keys in group_by_compiled_code(compiled, queue.plan.specs):
+        for error in (errors[key] for key in keys if key in errors):
+            say(f"leaving out {pluralize(len(keys), 'run')}: {error}")
+            for key in keys:
+                if key in queue.left:  # it may have been skipped with another run
+                    queue.errors[key] = error
+                    queue.end(queue.left[key], "failed")
 
 
 def _explain_lack_of_room(plan: Plan, site: Site, nodes: list[Node]) -> str | None:

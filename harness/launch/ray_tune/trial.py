@@ -26,7 +26,7 @@ from harness.core.devices import compiler_warning, require_gpu
 from harness.core.errors import CustomCodeError, UserError, describe_error
 from harness.core.files import is_listed
 from harness.core.parallel_map import start_daemon_call
-from harness.execution.compile_check import check_compilations
+from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import TrialSetup
@@ -126,14 +126,14 @@ def check_worker(resources: Resources, setup: TrialSetup, device: str) -> None:
         require_gpu("cuda" if device == "cpu" else device)
 
 
-def check_compiled_code(keys: list[str], context: RunContext) -> list[str] | NodeError:
-    """Check these runs' compiled code on this GPU; return the notes or the error (Ray would print it if raised)."""
+def check_compiled_code(key: str, context: RunContext) -> str | NodeError | None:
+    """Check a run's compiled code on this GPU; return any note, or the error (Ray would print it if raised)."""
     try:
         require_gpu(context.device)
     except UserError as error:
         return UnusableGpuError(str(error), [find_own_node()])
     try:
-        return check_compilations(keys, context)
+        return check_compilation(key, context)
     except UserError as error:
         failure = UnusableGpuError if compiler_warning(torch.device(context.device)) else NodeError
         return failure(str(error), [find_own_node()])

@@ -108,9 +108,8 @@ class Watchdog:
         takes_lease = not run.only_rescores
         self._watched[name] = _Watched(title, resources.workers, keys, timeout_s, is_starting=takes_lease)
 
-    def watch_compile_check(self, name: str, configurations: int) -> None:
-        timeout_s = configurations * COMPILE_TIMEOUT_S
-        self._watched[name] = _Watched("the compile check", 1, [], timeout_s, is_starting=False)
+    def watch_compile_check(self, name: str) -> None:
+        self._watched[name] = _Watched("the compile check", 1, [], COMPILE_TIMEOUT_S, is_starting=False)
 
     def may_have_timed_out(self, name: str) -> bool:
         """Return whether a trial has been silent for so long that a collective may have reached its timeout."""

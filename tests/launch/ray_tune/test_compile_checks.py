@@ -7,8 +7,10 @@ import resource
 import signal
 import socket
 import sys
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -41,12 +43,15 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
 def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
     run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    answers = {"a": NodeError("ECC error", ["a"]), "b": ["a note"]}
-    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
+    answers = {"a": NodeError("ECC error", ["a"]), "b": "a note"}
+    monkeypatch.setattr(
+        compile_checks, "_ask_gpus_to_check", lambda *given: {"key": answers[min(answers.keys() - given[-1])]}
+    )
     said = list[str]()
     compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
     assert said[-1] == "a note"
     answers["b"] = NodeError("no compiler", ["b"])
+    run_context = replace(run_context, compiled_hours={"key": 25.0})
     with raises_naming(ConfigError, "host-b", "no compiler"):
         compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
 
@@ -55,11 +60,34 @@ def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
     nodes: dict[str, dict[str, float]], run_context: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes |= dict.fromkeys("abcdefgh", NODE)
-    answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": ["a note"]}
-    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", lambda *given: [answers[min(answers.keys() - given[-1])]])
+    answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": "a note"}
+    monkeypatch.setattr(
+        compile_checks, "_ask_gpus_to_check", lambda *given: {"key": answers[min(answers.keys() - given[-1])]}
+    )
     said = list[str]()
     compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(64), said.append)
     assert said[-1] == "a note"
+
+
+@pytest.mark.usefixtures("nodes")
+def test_a_failed_check_affects_only_its_configuration_and_refuses_only_long_work(
+    run_context: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = []
+
+    def check(keys: list[str], *given: Any) -> dict[str, NodeError | None]:
+        asked.append(keys)
+        node = min({"a", "b"} - set(given[-1]))
+        return {key: None if key == "good" else NodeError(f"{key} crashed", [node]) for key in keys}
+
+    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", check)
+    hours = {"good": 1000.0, "short": 20.0, "also short": 20.0, "long": 25.0}
+    setup = TrialSetup(replace(run_context, compiled_hours=hours), Path(), {})
+    said = list[str]()
+    refused = compile_checks.run_compile_checks(list(hours), setup, ClusterGpus(16), said.append)
+    assert list(refused) == ["long"]
+    assert mentions(said[-1], "also short crashed")
+    assert asked == [list(hours), ["short", "also short", "long"]]
 
 
 @pytest.mark.ray
@@ -74,6 +102,7 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
         sys.modules["harness.launch.ray_tune.trial"] = SimpleNamespace(check_compiled_code=launch_kernel)
 
     key = "0123456789abcdef"
+    run_context = replace(run_context, compiled_hours={key: 25.0})
     log = runs.log_file(key)
     log.parent.mkdir(parents=True)
     said = list[str]()

@@ -184,10 +184,10 @@ def test_a_run_without_steps_gets_a_multiple_of_its_predicted_time(
 
 
 def test_a_compile_check_gets_two_hours_for_each_configuration(trial: WatchedTrial) -> None:
-    trial.watchdog.watch_compile_check("check", configurations=2)
+    trial.watchdog.watch_compile_check("check")
     assert trial.survives(5)
     register_process(trial.setup, "check", rank=0)
-    assert trial.survives(4)
+    assert trial.survives(2)
     assert not trial.survives(2 * MINUTE)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -142,10 +142,13 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
     is_gpu_faulty = fault == "GPU"
     monkeypatch.setattr(trial, "compiler_warning", lambda _: "no gcc" if fault == "compiler" else None)
     monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
-    monkeypatch.setattr(trial, "check_compilations", Mock(side_effect=ConfigError("compiler")))
+    run_context = replace(run_context, compiled_hours={"key": 25.0})
+    monkeypatch.setattr(trial, "check_compilation", Mock(side_effect=ConfigError("compiler")))
     monkeypatch.setattr(trial, "find_own_node", lambda: "node")
     monkeypatch.setattr(
-        compile_checks, "_ask_gpus_to_check", lambda keys, *_: [trial.check_compiled_code(keys, run_context)]
+        compile_checks,
+        "_ask_gpus_to_check",
+        lambda keys, *_: {key: trial.check_compiled_code(key, run_context) for key in keys},
     )
     with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
         compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(8), lambda _: None)
