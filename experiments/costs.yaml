@@ -147,3 +147,11 @@ photographs:   # ImageNet as stored by `harness prepare`, -Npx with `--longest-s
   imagenet-500px: {image_bytes: 108600, images_s_a_core: 680}
   imagenet-400px: {image_bytes: 66400, images_s_a_core: 980}
   imagenet-256px: {image_bytes: 30100, images_s_a_core: 1700}
+image_bytes:   # ASSUMED: roughly the size of the download divided by the number of images; other datasets count as ImageNet
+  aircraft: 275000
+  birdsnap: 1585000
+  caltech101: 15000
+  flowers: 42000
+  food101: 50000
+  places365_small: 14000
+  sun397: 360000

@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, suppress
+from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from tempfile import gettempdir, mkdtemp
@@ -286,6 +287,26 @@ def _inspect_this_node(
     if tests_gpus:
         require_any_gpu()
     return gpus
+
+
+def find_nodes_without_ffcv(nodes: Iterable[str]) -> list[str]:
+    """Return the nodes that cannot import FFCV, for example because they lack one of its system libraries."""
+    ask = ray.remote(num_cpus=0, max_calls=1)(_can_import_ffcv)
+    answers = {node: ask.options(scheduling_strategy=pin_to_node(node)).remote() for node in nodes}
+    lacking = []
+    for node, answer in answers.items():
+        with suppress(RayError):  # a node that has died gets no runs
+            if not ray.get(answer, timeout=START_TIMEOUT_S):
+                lacking.append(node)
+    return lacking
+
+
+def _can_import_ffcv() -> bool:
+    try:
+        import_module("harness.data.loading.ffcv_reader")
+    except (ImportError, OSError):
+        return False
+    return True
 
 
 def _explain_fault(host: str, error: RayError) -> ConfigError:

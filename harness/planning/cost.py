@@ -13,10 +13,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import cache
+from pathlib import Path
 
 import yaml
 
-from harness.config.site_settings import home_folder
+from harness.config.site_settings import data_folder, home_folder
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import UserError
 from harness.core.files import write_atomically
@@ -25,7 +26,7 @@ from harness.core.paths import project_root
 from harness.planning.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
 from harness.specs.base import INFERENCE_BATCH, EndToEndSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.costs import INFERENCE_MAPS, PARAMETER_BYTES, C, CostTable, EncoderCost, Workload, WorkloadShape
-from harness.specs.datasets import dataset_facts
+from harness.specs.datasets import MANIFEST, dataset_facts
 from harness.specs.kinds import parse_spec
 from harness.tracking.records import Record, RunsFolder, read_spec
 
@@ -40,7 +41,11 @@ CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a lin
 # A run may be this many times slower than assumed. The lowest published speed of an H100 is half of the assumed
 # speed, and a 2.0 GHz Xeon took 1.4 to 2 times as long as the assumed CPU core.
 UNMEASURED_SLOWDOWN = 2
-SPEED_WITHOUT_FFCV = 0.7  # MEASURED: loader throughput without FFCV relative to with FFCV (docs/benchmarks.md)
+SPEED_WITHOUT_FFCV = 0.8  # MEASURED: loader throughput on one core, relative to FFCV (docs/benchmarks.md)
+MOST_IMAGES_S_WITHOUT_FFCV = 4000  # with any number of cores; predicted from the time for which it holds the GIL
+# A core's time to decode and crop a JPEG file. This line fits the measurements of ImageNet in experiments/costs.yaml.
+DECODING_S_AN_IMAGE = 0.26e-3
+DECODING_S_A_BYTE = 11.1e-9
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 REFERENCE_MACHINE = "a100"  # unlisted GPUs borrow this GPU's relative speeds across networks and precisions
 COSTS_FOLDER = "costs"  # in HARNESS_HOME; it may be deleted at any time
@@ -65,7 +70,7 @@ class MachineSpeeds:
     machine: Machine
     measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
     cores_a_gpu: int = DEFAULT_CORES_A_GPU
-    loader_speed: float = 1.0  # as a fraction of the speeds in experiments/costs.yaml
+    has_ffcv: bool = True
 
     def speed(self, shape: WorkloadShape) -> Speed:
         """Return the measured speed for a workload, or the assumed speed if there is no measurement."""
@@ -128,9 +133,11 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
         return replace(cost, host_hours=min(host_hours, hours))
 
     loader_hours = 0.0
-    if photographs := networks.photographs.get(spec.data.dataset):
-        cores = speeds.cores_a_gpu * speeds.loader_speed
-        loader_hours = training.decoded_images / (photographs.images_s_a_core * cores * 3600)
+    if spec.data.store != "raw":
+        images_s = speeds.cores_a_gpu / predict_decoding_s(spec.data.dataset)
+        if not speeds.has_ffcv:
+            images_s = min(SPEED_WITHOUT_FFCV * images_s, MOST_IMAGES_S_WITHOUT_FFCV)
+        loader_hours = training.decoded_images / (images_s * 3600)
     return replace(
         cost,
         device_hours=max(hours, loader_hours, host_hours),
@@ -138,6 +145,29 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
         loader_hours=loader_hours,
         host_hours=host_hours,
     )
+
+
+def predict_decoding_s(dataset: str) -> float:
+    """Return the seconds in which a core decodes and crops an image: as measured, or else from the size of its file."""
+    costs = read_network_costs()
+    if dataset in costs.photographs:
+        return 1 / costs.photographs[dataset].images_s_a_core
+    try:
+        manifest = data_folder() / dataset / MANIFEST
+        image_bytes = _read_image_bytes(manifest, manifest.stat().st_mtime_ns)
+    except (OSError, ValueError, LookupError, TypeError, ZeroDivisionError):  # it has not been prepared
+        original, _, longest_side = dataset.partition("-")
+        image_bytes = costs.image_bytes.get(original, costs.photographs["imagenet"].image_bytes)
+        if resized := costs.photographs.get(f"imagenet-{longest_side}"):
+            image_bytes = min(image_bytes, resized.image_bytes)
+    return DECODING_S_AN_IMAGE + DECODING_S_A_BYTE * image_bytes
+
+
+@cache
+def _read_image_bytes(manifest: Path, _written_ns: int) -> float:
+    """Return the mean size of a prepared dataset's training images."""
+    content = json.loads(manifest.read_bytes())
+    return float(content["files"]["train.beton"]["bytes"] / (content["counts"]["train"] + content["counts"]["valid"]))
 
 
 def add_snapshots(cost: RunCost, count: int) -> RunCost:

@@ -26,12 +26,12 @@ from harness.core.paths import display_path
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
 from harness.planning.cost import (
     DEFAULT_CORES_A_GPU,
-    SPEED_WITHOUT_FFCV,
     UNMEASURED_SLOWDOWN,
     MachineSpeeds,
     Speed,
     find_gpu,
     measured_speeds,
+    predict_decoding_s,
 )
 from harness.planning.gpus import Resources, describe_gpus_per_run, describe_lack_of_memory, find_fewest_gpus
 from harness.planning.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
@@ -42,12 +42,13 @@ from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.code_file import CODE_PATHS
 from harness.specs.costs import WorkloadShape
+from harness.specs.datasets import dataset_facts, is_public
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.tracking.code_version import current_commit, name_files
 from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, list_code_copies
 from harness.tracking.run_index import read_index
 
-MOST_CPU_HOURS = 1000  # core-hours; more work that is meant for GPUs runs on CPUs only on request
+MOST_CPU_HOURS = 1000  # core-hours; more work runs on CPUs only on request
 NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
 
 
@@ -73,9 +74,7 @@ class Estimate:
 
     @property
     def needs_gpus(self) -> bool:
-        """Return whether the plan targets GPUs, and would take too long on CPUs for that to be the user's intent."""
-        if self.plan.speeds.machine.memory_gb is None:
-            return False
+        """Return whether the missing runs would take so long on CPUs that the user must have meant GPUs."""
         on_cpu = MachineSpeeds(find_machine("cpu", "the CPU"))
         return sum(run.estimate_cost(self.plan.specs, on_cpu).device_hours for run in self.todo) > MOST_CPU_HOURS
 
@@ -100,6 +99,7 @@ class Estimate:
         notes = []
         if warning := describe_lack_of_memory(self.plan, self.resources, self.plan.speeds.machine.memory_gb):
             notes.append(warning)
+        notes += _describe_slow_decoding(self.plan)
         for one in self.plan.table_specs:
             sentences = (
                 *describe_conversions(one, only_own=True),
@@ -150,8 +150,8 @@ def plan_runs(
         machine = _find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
     cores = site.threads or DEFAULT_CORES_A_GPU
-    loader_speed = 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
-    plan = make_plan(table_specs, site.runs, MachineSpeeds(machine, speeds, cores, loader_speed))
+    has_ffcv = find_spec("ffcv") is not None
+    plan = make_plan(table_specs, site.runs, MachineSpeeds(machine, speeds, cores, has_ffcv))
     warn_of_unreadable_records(plan.runs, site)
     return plan
 
@@ -210,11 +210,28 @@ def announce_work(plan: Plan, say: Say) -> None:
     """Print how many runs a command is about to start, and the estimated time."""
     say(_describe_runs(plan))
     say(_describe_time(plan))
-    if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
+    if plan.decodes_jpegs and not plan.speeds.has_ffcv:
         say("FFCV is not installed, so JPEG decoding will be slower; install it with `make setup`")
     schedule = simulate_schedule(plan.missing)
     if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
         say(_describe_disk(schedule))
+
+
+def _describe_slow_decoding(plan: Plan) -> list[str]:
+    """Return a note if decoding doubles the time of a dataset's runs, and smaller images would avoid that."""
+    hours = defaultdict[str, float](float)
+    without_decoding = defaultdict[str, float](float)
+    for run in plan.missing:
+        if run.cost.loader_hours and is_public(run.dataset) and dataset_facts(run.dataset).has_smaller_versions:
+            hours[run.dataset] += run.cost.device_hours
+            without_decoding[run.dataset] += max(run.cost.compute_hours, run.cost.host_hours)
+    large = [name for name in hours if predict_decoding_s(name) > 1.5 * predict_decoding_s(f"{name}-500px")]
+    slow = [name for name in large if hours[name] > 2 * without_decoding[name]]
+    if not slow:
+        return []
+    waiting = format_hours(sum(hours[name] - without_decoding[name] for name in slow))
+    smaller = ", ".join(f"{name}-500px" for name in slow)
+    return [f"decoding large photographs adds {waiting} GPU-hours; {smaller} would load faster (docs/data.md)"]
 
 
 def _describe_runs(plan: Plan) -> str:

@@ -17,6 +17,7 @@ from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.core.files import shared_path_exists
 from harness.core.text import pluralize
 from harness.planning.cost import (
+    SPEED_WITHOUT_FFCV,
     MachineSpeeds,
     RunCost,
     add_snapshots,
@@ -157,6 +158,10 @@ class Plan:
         return tuple(run for run in self.runs if run.is_missing)
 
     @property
+    def decodes_jpegs(self) -> bool:
+        return any(run.spec.data.store != "raw" for run in self.missing)
+
+    @property
     def runs_saved_by_sharing(self) -> int:
         """Return how many runs are avoided because several table cells need the same run."""
         uses = _find_uses(self.table_specs)
@@ -194,7 +199,7 @@ class Plan:
             if name.partition("-")[0] not in sources:
                 continue
             images = dataset_facts(name).images("train+valid") + dataset_facts(name).images("test")
-            images_s_a_core = stored.images_s_a_core * self.speeds.loader_speed
+            images_s_a_core = stored.images_s_a_core * (1.0 if self.speeds.has_ffcv else SPEED_WITHOUT_FFCV)
             footprint = DatasetFootprint(
                 dataset=name,
                 disk_bytes=stored.image_bytes * images,

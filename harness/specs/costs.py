@@ -127,11 +127,13 @@ class CostTable:
 
     scenes: costs of detection, segmentation and depth networks, by kind of run and encoder.
     photographs: costs of reading photographs, by dataset.
+    image_bytes: the assumed mean size of an image of each other dataset, until it is prepared.
     """
 
     encoders: dict[str, EncoderCost]
     scenes: dict[str, dict[str, DenseNetworkCost]]
     photographs: dict[str, PhotographCost]
+    image_bytes: dict[str, int]
 
     def count(self, cost_class: type[C], shape: WorkloadShape, height: int, width: int) -> C:
         """Return the cost of an encoder, or of the network of a dense task, at an image size that the table lacks."""

@@ -81,6 +81,11 @@ class DatasetFacts:
     std: tuple[float, float, float] = IMAGENET_STD
     grey: bool = False
 
+    @property
+    def has_smaller_versions(self) -> bool:
+        """Return whether a public dataset with these facts can also be stored with smaller images, as `NAME-500px`."""
+        return self.store == "original" and self.record in ("class", "labels")
+
     def images(self, split: str) -> int:
         """Return the number of images in a split; the name `train+valid` means the images of both splits together.
 
@@ -267,7 +272,7 @@ def _list_versions(name: str) -> dict[str, DatasetFacts]:
     versions = {name: real}
     if not real.is_toy:
         versions[name + SYNTHETIC_SUFFIX] = _synthetic_facts(real)
-    if real.store == "original" and real.record in ("class", "labels"):
+    if real.has_smaller_versions:
         for side in LONGEST_SIDES_PX:
             versions[f"{name}-{side}px"] = replace(real, store=f"longest-side-{side}")
     return versions

@@ -8,6 +8,7 @@ import shlex
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -227,6 +228,31 @@ def test_plan_and_sweep_refuse_alike(
     with raises_naming(ConfigError, *names) as error:
         sweep.execute_plan(plan, site, pytest.fail)
     assert str(error.value) in refused
+
+
+def test_weeks_of_work_do_not_start_on_cpus_unless_the_user_asks_for_it(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, home: Path
+) -> None:
+    pytest.importorskip("ray.tune")
+    from harness.launch.ray_tune import sweep  # noqa: PLC0415  # imports Ray
+
+    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, _: plan)
+    monkeypatch.setattr(sweep, "connect_to_ray", nullcontext)
+    monkeypatch.setattr(sweep, "inspect_nodes", lambda *_: ({"login": {"CPU": 64}}, {}))
+    monkeypatch.setattr(sweep, "list_nodes", lambda: {"login": {"CPU": 64}})
+    monkeypatch.setattr(sweep, "write_specs", Mock(side_effect=ConfigError("would start")))
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+
+    def read_refusal(*words: str) -> str:
+        assert main(["run", *words, "--profile", "imagenet"]) == 2
+        return capsys.readouterr().err
+
+    assert mentions(read_refusal("5b"), "run 5b --profile imagenet --submit")
+    assert "would start" in read_refusal(
+        "byol", "--set", "dataset=cifar10", "image_size=32", "epochs=11", "batch_size=256"
+    )
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert "would start" in read_refusal("5b")
 
 
 def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFixture[str], finished_key: str) -> None:

@@ -14,13 +14,22 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from harness import Study
 from harness.cli import main
 from harness.commands.plan import describe_tables
 from harness.config.expansion.expand import expand_experiment, expand_table
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import read_table, table_ids
 from harness.core.from_dict import from_dict
-from harness.planning.cost import SPEED_WITHOUT_FFCV, MachineSpeeds, estimate_cost, read_network_costs
+from harness.data.preparation.prepare import prepare_dataset
+from harness.planning.cost import (
+    MOST_IMAGES_S_WITHOUT_FFCV,
+    SPEED_WITHOUT_FFCV,
+    MachineSpeeds,
+    estimate_cost,
+    predict_decoding_s,
+    read_network_costs,
+)
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan, read_status, total_device_hours
 from harness.planning.simulation import kept_disk_bytes
@@ -29,6 +38,7 @@ from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import Record, RunsFolder
+from tests.support.messages import mentions
 
 Planning = Callable[..., Plan]
 Writing = Callable[..., Record]
@@ -314,10 +324,31 @@ def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
     assert cores[0] / cores[1] == pytest.approx(SPEED_WITHOUT_FFCV, rel=0.03)
 
 
-def test_a_slower_loader_takes_more_hours(runs: RunsFolder) -> None:
-    fast = plan_of(runs, "imagenet")
-    slow = make_plan(fast.table_specs, runs, MachineSpeeds(fast.speeds.machine, loader_speed=0.5))
-    assert slow.runs[0].cost.loader_hours == 2 * fast.runs[0].cost.loader_hours > 0
+def test_without_ffcv_more_cores_help_only_up_to_a_limit(runs: RunsFolder) -> None:
+    usual = plan_of(runs, "imagenet")
+
+    def load_images_s(cores: int, has_ffcv: bool) -> float:
+        speeds = MachineSpeeds(usual.speeds.machine, cores_a_gpu=cores, has_ffcv=has_ffcv)
+        run = make_plan(usual.table_specs, runs, speeds).runs[0]
+        return run.spec.decoded_images / (3600 * run.cost.loader_hours)
+
+    assert load_images_s(2, False) == pytest.approx(SPEED_WITHOUT_FFCV * load_images_s(2, True))
+    assert load_images_s(64, False) == pytest.approx(MOST_IMAGES_S_WITHOUT_FFCV)
+    assert load_images_s(64, True) == pytest.approx(32 * load_images_s(2, True))
+
+
+def test_large_photographs_cost_decoding_time_until_their_prepared_file_says_otherwise(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path))
+    study = Study("3", cell="finetune_byol_birdsnap", profile="imagenet", seeds=1)
+    assumed = study.plan(gpu="h100")
+    assert any(mentions(note, "birdsnap-500px") for note in assumed.notes)
+
+    prepare_dataset("birdsnap-synthetic", tmp_path, lambda _: None)
+    assert predict_decoding_s("birdsnap-synthetic") < predict_decoding_s("imagenet-256px")
+    assert predict_decoding_s("birdsnap") > 10 * predict_decoding_s("birdsnap-500px")
 
 
 def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:

@@ -34,8 +34,10 @@ from harness.launch.ray_cluster import (
     connect_to_ray,
     describe_idle_gpus,
     describe_small_gpus,
+    find_nodes_without_ffcv,
     inspect_nodes,
     list_nodes,
+    name_hosts,
     package_versions,
 )
 from harness.launch.ray_tune.compile_checks import run_compile_checks
@@ -81,6 +83,9 @@ def execute_plan(
     check_imported_encoders(plan, site.runs)
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address) as dashboard:
         nodes, faulty = _find_usable_nodes(site, folder, say)
+        expects_ffcv = plan.speeds.has_ffcv and plan.decodes_jpegs and not site.is_local
+        if expects_ffcv and (lacking := find_nodes_without_ffcv(list_nodes().keys() - set(faulty))):
+            say(f"FFCV cannot be imported on {name_hosts(lacking)}, so images load more slowly than planned")
         claims = Claims(plan, folder)
         has_peers = is_in_job() and not full_runs
         queue = RunQueue(plan, site.runs, begun, claims if has_peers else None, is_smoke_test=bool(full_runs))
