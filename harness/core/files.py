@@ -165,14 +165,18 @@ def shared_path_exists(path: Path) -> bool:
 
 
 def make_folder(folder: Path) -> None:
-    """Create a folder and its parents if necessary, even if another host has just created one that is hidden here."""
-    try:
-        folder.mkdir(parents=True, exist_ok=True)
-    except FileExistsError as error:
-        taken = Path(error.filename)
-        if not (shared_path_exists(taken) and taken.is_dir()):
-            raise
-        make_folder(folder)
+    """Create a folder and its parents if necessary; if another host has just created one, wait until it is visible.
+
+    This must not list the parent: MooseFS would then show the name for a moment, and hide it again.
+    """
+    for _ in range(round(CLIENT_CACHE_S / CACHE_POLL_S)):
+        try:
+            return folder.mkdir(parents=True, exist_ok=True)
+        except FileExistsError as error:
+            if os.path.lexists(error.filename) and not os.path.isdir(error.filename):
+                raise
+        time.sleep(CACHE_POLL_S)
+    raise OSError(errno.ESTALE, os.strerror(errno.ESTALE), str(folder))
 
 
 def write_atomically(path: Path, content: bytes) -> None:

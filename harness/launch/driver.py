@@ -97,6 +97,7 @@ def write_specs(plan: Plan, runs: RunsFolder) -> None:
     # the folder of a run with an unreadable record may belong to another user
     unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
     specs = [spec for key, spec in plan.specs.items() if key not in unreadable]
+    make_folder(runs.path)  # if one thread found it missing while another created it, this host might hide it
     with ThreadPoolExecutor(SPEC_WRITER_THREADS, thread_name_prefix="specs") as pool:
         list(pool.map(partial(write_spec, runs), specs))
 

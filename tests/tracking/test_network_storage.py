@@ -78,6 +78,27 @@ def test_names_that_this_host_remembers_as_missing_are_waited_for(tmp_path: Path
     assert files.read_file(file) == b"{}"
 
 
+def test_a_folder_of_another_host_is_used_only_once_it_stays_visible(
+    tmp_path: Path, pause: Mock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that nothing is listed, because MooseFS would then show the hidden folder for a moment only."""
+    folder = tmp_path / "run"
+    assert not files.path_exists(folder)
+    folder.mkdir()
+    listing = Mock(wraps=os.listdir)
+    monkeypatch.setattr(os, "listdir", listing)
+    files.make_folder(folder)
+    pause.assert_called_once()
+    listing.assert_not_called()
+
+
+def test_a_file_in_the_place_of_a_folder_is_refused_without_waiting(tmp_path: Path, pause: Mock) -> None:
+    (tmp_path / "run").touch()
+    with pytest.raises(FileExistsError):
+        files.make_folder(tmp_path / "run")
+    pause.assert_not_called()
+
+
 def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
     runs: RunsFolder, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
