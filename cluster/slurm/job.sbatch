@@ -13,10 +13,10 @@ set -euo pipefail
 job=$SLURM_JOB_ID
 [ -z "${SLURM_ARRAY_JOB_ID:-}" ] || job=${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID
 
-is_attached=''
-if [ "${1:-}" = --attach ]; then is_attached=yes && shift; fi
+export HARNESS_IS_ATTACHED=''
+if [ "${1:-}" = --attach ]; then HARNESS_IS_ATTACHED=yes && shift; fi
 
-say() { printf 'slurm: %s\n' "$*"; }
+say() { printf 'slurm: %s\n' "$*" >&2; } # stdout is the command's
 fail() { say "$*" && exit 2; }
 is_alive() { kill -0 "$1" 2>/dev/null; }
 answers() { (: <>"/dev/tcp/$1/$2") 2>/dev/null; }
@@ -72,20 +72,23 @@ run_ray() {
   done
 }
 
-# For a job with --gpus=[TYPE:]N, print the GPUs allocated on a node, in the same format.
+# Print the number of GPUs that the job has on a node, after the TYPE: of any --gpus=TYPE:N.
 gpus_on() {
-  scontrol --details show job "$job" | sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' |
+  local details request=${SLURM_GPUS:-}
+  details=$(scontrol --details show job "$job")
+  grep -qE 'TresPer[A-Za-z]+=[^ ]*gpu' <<<"$details" || return 0 # --exclusive also allocates GPUs that were not requested
+  sed -nE 's/^ *Nodes=([^ ]+) .*GRES=.*gpu[^(]*:([0-9]+)\(.*/\1 \2/p' <<<"$details" |
     while read -r nodes count; do
-      if grep -qxF "$1" <(scontrol show hostnames "$nodes"); then echo "${SLURM_GPUS%"${SLURM_GPUS##*:}"}$count"; fi
+      if grep -qxF "$1" <(scontrol show hostnames "$nodes"); then echo "${request%"${request##*:}"}$count"; fi
     done
 }
 
 # Become a job step that runs a command on the node $1, with all the resources that the job has there.
 exec_on() {
-  local gpus srun=(srun --nodelist="$1" --nodes=1 --ntasks=1 --ntasks-per-node=1 --whole --overlap --cpu-bind=none --export=ALL --quiet)
-  if [ -n "${SLURM_GPUS:-}" ]; then # the step would ask for the GPUs of the whole job
-    gpus=$(gpus_on "$1")
-    unset SLURM_GPUS
+  local gpus srun=(srun --nodelist="$1" --nodes=1 --ntasks=1 --ntasks-per-node=1 --whole --overlap --mem=0 --cpu-bind=none --export=ALL --quiet)
+  gpus=$(gpus_on "$1")
+  unset SLURM_GPUS
+  if [ -n "$gpus" ]; then # the step would ask for the GPUs of the whole job, or of only one task
     # SLURM 22.05 may reject --gpus-per-node at once, and SLURM 24.11 may never start a step with --gpus.
     if "${srun[@]}" --gpus-per-node="$gpus" true 2>/dev/null; then srun+=(--gpus-per-node="$gpus"); else srun+=(--gpus="$gpus"); fi
   fi
@@ -116,7 +119,7 @@ note_lost_nodes() {
 
 # Run a command, and send it SIGTERM if the job must stop or Ray has exited. Only the command can tell its runs to checkpoint.
 supervise() {
-  "${launcher[@]}" "$@" &
+  "${launcher[@]}" "$@" <&0 & # bash would give it no input, but it may ask for a confirmation
   while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do
     # do not wait for the end, because the job may be killed without warning
     if [ -e "$HARNESS_PROGRESS_FILE" ] && [ -e "$wasted_file" ]; then rm -f "$wasted_file"; fi
@@ -191,14 +194,16 @@ is_signalled=''
 trap 'is_signalled=yes; : >>"$HARNESS_REQUEUE_FILE"' TERM INT
 set +e # on preemption or `scancel`, SIGTERM also kills any subprocess that this script is waiting for
 
+on_node=(bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}")
+[ -n "${CUDA_VISIBLE_DEVICES-unset}" ] || on_node=(env SLURM_GPUS_ON_NODE=0 "${on_node[@]}") # the user has chosen CPUs
 declare -A steps
 for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
-  exec_on "$node" bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
+  exec_on "$node" "${on_node[@]}" >&2 &
   steps[$node]=$!
 done
 head_step=${steps[$SLURMD_NODENAME]}
 mkdir "$folder/lost" # it exists while the job waits for its nodes
-supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" "$folder/lost" && rm -r "$folder/lost" && supervise "$@"
+supervise python3 -m harness.launch.slurm.submit "$SLURM_NNODES" "$folder/lost" >&2 && rm -r "$folder/lost" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
 if [ -e "$HARNESS_PROGRESS_FILE" ] || [ "$code" = 0 ]; then rm -f "$wasted_file"; fi
@@ -210,7 +215,7 @@ for _ in {1..15}; do
   sleep 1
 done
 
-if [ -n "$is_attached" ]; then
+if [ -n "$HARNESS_IS_ATTACHED" ]; then
   jobs -pr | xargs -r kill -KILL 2>/dev/null # the job goes on, so SLURM would not end these steps
   [ "$code" = 0 ] || [ ! -e "$HARNESS_REQUEUE_FILE" ] || say "stopped; repeat the command to resume from the last checkpoints"
   exit "$code"

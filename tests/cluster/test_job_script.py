@@ -114,6 +114,18 @@ def test_any_command_gets_a_private_ray(user: Submitter, unusable: str) -> None:
     assert not list(Path("/tmp").glob(f"*-{JOB}-????"))
 
 
+def test_ray_gets_all_gpus_of_a_job_with_gpus_per_task(user: Submitter) -> None:
+    code, log = user.finish("--attach", "harness", CODE="0", GPUS_PER_TASK="1")
+    assert code == 0, log
+    assert "--num-gpus=2" in user.recorded("node1")[0]
+
+
+def test_ray_gets_no_gpus_if_the_user_has_hidden_them(user: Submitter) -> None:
+    code, log = user.finish("--attach", "harness", CODE="0", CUDA_VISIBLE_DEVICES="")
+    assert code == 0, log
+    assert "--num-gpus=0" in user.recorded("node1")[0]
+
+
 def test_a_launcher_prefixes_every_program(user: Submitter) -> None:
     inside = (user.root / ".venv").rename(user.root / "image") / "bin"
     code, log = user.finish("harness", "run", CODE="0", HARNESS_LAUNCHER=f"env PATH={inside}")

@@ -354,6 +354,16 @@ def test_salloc_names_a_command_that_uses_both_nodes(slurm: RealSlurm, resources
     assert list_ray_starts(slurm.run(f"{salloc} {advised}"))
 
 
+@pytest.mark.parametrize(
+    ("resources", "step"), [("--ntasks-per-node=2 --gpus-per-task=1", ""), ("--gres=gpu:2 --exclusive", "srun -N1 -n1")]
+)
+def test_a_users_own_batch_script_gets_all_its_gpus(slurm: RealSlurm, resources: str, step: str) -> None:
+    """The unknown table ends the command as soon as Ray has started."""
+    job = slurm.submit(f"sbatch --nodes=2 {resources} --wrap='{step} harness run table99'")
+    (start,) = list_ray_starts(slurm.finish(job, "FAILED"))
+    assert mentions(start, "4 GPUs")
+
+
 def test_an_idle_job_of_an_array_does_not_wait(slurm: RealSlurm) -> None:
     """Pause the only pretraining run, so that the other job has to end before it."""
     array = slurm.submit(make_table("idle", "CELL=byol NODES=1 JOBS=2 SBATCH=--exclusive"))

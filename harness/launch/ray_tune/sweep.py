@@ -87,7 +87,8 @@ def execute_plan(
         if expects_ffcv and (lacking := find_nodes_without_ffcv(list_nodes().keys() - set(faulty))):
             say(f"FFCV cannot be imported on {name_hosts(lacking)}, so images load more slowly than planned")
         claims = Claims(plan, folder)
-        has_peers = is_in_job() and not full_runs
+        # the next line of a user's own script may need the table, so that command must not leave it to other jobs
+        has_peers = is_in_job() and not full_runs and not os.environ.get("HARNESS_IS_ATTACHED")
         queue = RunQueue(plan, site.runs, begun, claims if has_peers else None, is_smoke_test=bool(full_runs))
         if faulty and not full_runs:
             plan = _drop_runs_without_room(queue, site, nodes)

@@ -8,10 +8,15 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from functools import cache
+from pathlib import Path
 
 from harness.core.driver_shutdown import STOP_SIGNALS
 from harness.core.errors import ConfigError
+from harness.core.lease import hold_lease
 from harness.core.paths import project_root
+from harness.core.text import print_notice
 from harness.launch.slurm.submit import JOB_SCRIPT, name_program, put_harness_on_path
 from harness.planning.site import read_site
 
@@ -48,8 +53,13 @@ def attach_to_job(words: Sequence[str]) -> int | None:
     if shutil.which("srun") is None:
         remedy = f"use --submit, with `launcher` for a container (docs/cluster.md), or {ONE_NODE_REMEDY}"
         raise ConfigError(f"SLURM job {job} has several nodes, but srun was not found", remedy)
-    attach = ["bash", str(project_root() / JOB_SCRIPT), "--attach", "harness", *words]
-    with subprocess.Popen(attach, env=put_harness_on_path(os.environ)) as script:
+    with ExitStack() as stack:
+        lock = Path(os.environ.get("SLURM_SUBMIT_DIR", ""), f"slurm-{job}.lock")
+        wait = cache(lambda: print_notice(f"waiting for another command, which uses all nodes of job {job}"))
+        with suppress(OSError):  # the folder may be read-only, and most jobs run one command at a time
+            stack.enter_context(hold_lease(lock, wait))
+        attach = ["bash", str(project_root() / JOB_SCRIPT), "--attach", "harness", *words]
+        script = stack.enter_context(subprocess.Popen(attach, env=put_harness_on_path(os.environ)))
         for number in STOP_SIGNALS:
             signal.signal(number, lambda *_: script.terminate())
         return script.wait()

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
+from harness.core.lease import hold_lease
 from harness.launch.slurm.allocation import attach_to_job
 from tests.support.messages import mentions
 from tests.support.programs.slurm import write_program
@@ -23,6 +25,7 @@ def batch_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     note = f"import json, sys; json.dump(sys.argv[1:], open('{tmp_path}/started', 'w')); sys.exit(7)"
     write_program(tmp_path / "bash", note)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("SLURM_SUBMIT_DIR", str(tmp_path))
     for name, value in {"SLURM_JOB_ID": "17", "SLURM_JOB_NODELIST": "node[1-8]", "SLURMD_NODENAME": "node1"}.items():
         monkeypatch.setenv(name, value)
 
@@ -32,6 +35,21 @@ def test_a_batch_script_runs_the_command_on_all_nodes(tmp_path: Path) -> None:
     script, *words = json.loads((tmp_path / "started").read_text())
     assert script.endswith("cluster/slurm/job.sbatch")
     assert words == ["--attach", "harness", *COMMAND]
+
+
+def test_commands_of_one_job_take_turns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other command ends as soon as this one says that it waits."""
+    other = ExitStack()
+    other.enter_context(hold_lease(tmp_path / "slurm-17.lock"))
+    had_started = []
+
+    def end_other(_: str) -> None:
+        had_started.append((tmp_path / "started").exists())
+        other.close()
+
+    monkeypatch.setattr("harness.launch.slurm.allocation.print_notice", end_other)
+    assert main(COMMAND) == 7
+    assert had_started == [False]
 
 
 def test_a_dry_run_starts_nothing(tmp_path: Path) -> None:

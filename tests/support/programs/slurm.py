@@ -12,6 +12,7 @@ from tests.support import CHECKOUT
 from tests.support.processes import Child
 
 # Node N has N + 1 cores and N + 1 GPUs. A step inherits the job's --gpus, and is refused if its node has fewer.
+# GPUS_PER_TASK is the job's --gpus-per-task, which a step inherits too.
 # UNUSABLE_OPTION names an option with which this version of SLURM does not start a step.
 SRUN = """
 import os, sys
@@ -19,7 +20,8 @@ words, options = sys.argv[1:], {}
 while words[0].startswith("--"):
     name, _, options[name] = words.pop(0)[2:].partition("=")
 size = str(int(options["nodelist"][-1]) + 1)
-gpus = options.get("gpus", os.environ.get("SLURM_GPUS", options.get("gpus-per-node", size))).removeprefix("a100:")
+per_node = options.get("gpus-per-node", os.environ.get("GPUS_PER_TASK", size))
+gpus = options.get("gpus", os.environ.get("SLURM_GPUS", per_node)).removeprefix("a100:")
 if int(gpus) > int(size) or os.environ.get("UNUSABLE_OPTION") in options:
     sys.exit("srun: error: Unable to create step: Invalid generic resource (gres) specification")
 told = {"SLURMD_NODENAME": options["nodelist"], "SLURM_CPUS_ON_NODE": size, "SLURM_GPUS_ON_NODE": gpus}
@@ -30,6 +32,7 @@ import pathlib, sys
 if "hostnames" in sys.argv:
     print(sys.argv[-1].replace("node[0-1]", "node0\\nnode1"))
 elif "--details" in sys.argv:
+    print("   TresPerJob=gres/gpu:a100:3")
     print("   JOB_GRES=gpu:a100:3")
     print("     Nodes=node0 CPU_IDs=0 Mem=49152 GRES=gpu:a100:1(IDX:0)")
     print("     Nodes=node1 CPU_IDs=0-1 Mem=98304 GRES=gpu:a100:2(IDX:0-1)")
