@@ -20,7 +20,7 @@ from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice, unique_notices
 from harness.launch.driver import NoGpuError
 from harness.launch.slurm.job_array import LeftToPeersError
-from harness.launch.slurm.submit import Job, name_program
+from harness.launch.slurm.submit import Job, name_program, prepare_job
 from harness.planning.estimate import Estimate
 from harness.study.resolve import Trust
 from harness.study.resolved import ResolvedStudy
@@ -108,9 +108,9 @@ def _run_and_print(study: ResolvedStudy, command_line: str, debug: bool, redo_ch
         print_lines(error.report.lines)
         return 1
     except NoGpuError as error:
-        if not command_line or "SLURM_JOB_ID" in os.environ:
+        if debug or not command_line or "SLURM_JOB_ID" in os.environ:
             raise
-        gpus = "" if "gpu" in (study.site.sbatch or "") else " --nodes 8 --gpus-per-node 8"
+        gpus = "" if prepare_job(study.site, {}, uses_gpus=True).gets_gpus else " --nodes 8 --gpus-per-node 8"
         command = f"{name_program()}{command_line.removeprefix('harness')} --submit{gpus}"
         raise ConfigError(error.problem, f"on a SLURM cluster, run `{command}`; {error.remedy}") from None
     except LeftToPeersError as end:

@@ -18,7 +18,7 @@ from harness.core.text import Say
 from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, write_specs
+from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, refuse_weeks_on_cpus, write_specs
 from harness.launch.progress import Progress
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue
 from harness.planning.gpus import list_compile_checks, predict_resources, summarize_gpus
@@ -36,6 +36,7 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
     """
     check_imported_encoders(plan, site.runs)
     first_gpu = list_local_gpus()[:1]
+    refuse_weeks_on_cpus(plan, len(first_gpu))
     node = {"CPU": max(usable_cores(), site.threads or 1), "GPU": len(first_gpu), **extra_gpu_resources(first_gpu)}
     gpus = summarize_gpus([node])
     resources = predict_resources(plan, replace(site, devices=1, gpu_share=1.0), gpus)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import make_folder, shared_path_exists
 from harness.core.lease import Heartbeat, LeaseOwner, write_lease
 from harness.execution.context import RunContext
+from harness.planning.estimate import MOST_CPU_HOURS, Estimate
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -90,6 +92,14 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
         if imported and imported.is_imported and not shared_path_exists(runs.encoder_file(imported.weights_key)):
             remedy = "import the checkpoint again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: the imported encoder is not in {runs.path}; {remedy}")
+
+
+def refuse_weeks_on_cpus(plan: Plan, gpus: int) -> None:
+    """Raise NoGpuError if there is no GPU for runs that need one, unless the user has chosen CPUs."""
+    has_chosen_cpus = os.environ.get("CUDA_VISIBLE_DEVICES") == ""
+    if not (gpus or has_chosen_cpus) and Estimate(plan).needs_gpus:
+        problem = f"no GPU was found, and these runs would take over {MOST_CPU_HOURS:,} hours on a CPU core"
+        raise NoGpuError(problem, "set CUDA_VISIBLE_DEVICES= (empty) if you mean to use CPUs")
 
 
 def write_specs(plan: Plan, runs: RunsFolder) -> None:

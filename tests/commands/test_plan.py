@@ -248,6 +248,9 @@ def test_weeks_of_work_do_not_start_on_cpus_unless_the_user_asks_for_it(
         return capsys.readouterr().err
 
     assert mentions(read_refusal("5b"), "run 5b --profile imagenet --submit")
+    assert "CUDA_VISIBLE_DEVICES" in read_refusal("5b", "--debug")
+    monkeypatch.setenv("HARNESS_SBATCH", "--partition=gpu")
+    assert "--gpus-per-node" in read_refusal("5b")
     assert "would start" in read_refusal(
         "byol", "--set", "dataset=cifar10", "image_size=32", "epochs=11", "batch_size=256"
     )

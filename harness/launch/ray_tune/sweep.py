@@ -18,12 +18,12 @@ from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
 from harness.execution.compiled_runs import group_by_compiled_code
 from harness.launch.driver import (
-    NoGpuError,
     Outcome,
     TrialSetup,
     check_imported_encoders,
     driver_folder,
     make_run_context,
+    refuse_weeks_on_cpus,
     write_specs,
 )
 from harness.launch.progress import Progress
@@ -46,7 +46,6 @@ from harness.launch.ray_tune.tuner import fit_tuner
 from harness.launch.short_runs import FullRuns, adapt_context, describe_duration
 from harness.launch.slurm.job_array import Claims, LeftToPeersError
 from harness.launch.slurm.submit import is_in_job, is_job_short_of_nodes, request_other_node, request_requeue
-from harness.planning.estimate import MOST_CPU_HOURS, Estimate
 from harness.planning.gpus import (
     ClusterGpus,
     Resources,
@@ -178,11 +177,8 @@ def _choose_resources(
 ) -> tuple[ClusterGpus, dict[str, Resources]]:
     """Return the cluster's GPUs and each run's resources; check that the runs fit, and print a summary."""
     gpus = summarize_gpus(nodes)
-    has_chosen_cpus = os.environ.get("CUDA_VISIBLE_DEVICES") == ""
     try:
-        if not (gpus.count or has_chosen_cpus) and Estimate(plan).needs_gpus:
-            problem = f"no GPU was found, and these runs would take over {MOST_CPU_HOURS:,} hours on a CPU core"
-            raise NoGpuError(problem, "set CUDA_VISIBLE_DEVICES= (empty) if you mean to use CPUs")
+        refuse_weeks_on_cpus(plan, gpus.count)
         resources = full_runs.choose_resources(site, gpus) if full_runs else choose_resources(plan, site, gpus)
         check_resources_fit(nodes, resources.values())
     except ConfigError:

@@ -58,6 +58,10 @@ class Job:
         return {"gpus": count_gpus(self.options), "gpu": find_gpu_type(self.options)}
 
     @property
+    def gets_gpus(self) -> bool:
+        return _names_gpus(self.options) and _read_gpu_request(self.options).rpartition(":")[2] != "0"
+
+    @property
     def flags(self) -> list[str]:
         return [f"--{name}={value}" if value else f"--{name}" for name, value in self.options.items()]
 
@@ -67,8 +71,7 @@ class Job:
 
     def sends_cpu_build_to_gpus(self) -> bool:
         """Return whether the job gets GPUs that this torch cannot use; a launcher's container has its own torch."""
-        gets_gpus = _names_gpus(self.options) and _read_gpu_request(self.options).rpartition(":")[2] != "0"
-        if not gets_gpus or self.environment[SITE_VARIABLES["launcher"]]:
+        if not self.gets_gpus or self.environment[SITE_VARIABLES["launcher"]]:
             return False
         import torch  # noqa: PLC0415  # takes seconds
 
