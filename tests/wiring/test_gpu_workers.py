@@ -78,7 +78,7 @@ class DeclaredCluster:
         monkeypatch.setattr(ray, "remote", self._build_task)
         monkeypatch.setattr(ray, "wait", lambda answers: (answers, []))
         monkeypatch.setattr(ray, "get", lambda task: task.result())
-        monkeypatch.setattr("harness.execution.compile_check.check_compilation", self._note_check)
+        monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
         monkeypatch.setattr(ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "0"))
         monkeypatch.setattr("harness.launch.ray_tune.trial.require_gpu", lambda _: None)
@@ -93,7 +93,7 @@ class DeclaredCluster:
             task.set_result(function(*arguments))
             return task
 
-        return lambda function: SimpleNamespace(remote=partial(execute, function))
+        return lambda function: Mock(**{"options.return_value.remote": partial(execute, function)})
 
     def _note_check(self, key: str, context: RunContext) -> None:
         assert not self.runs, "every run needs the verdict"
@@ -230,7 +230,8 @@ def test_long_work_without_a_compiler_starts_only_if_the_user_accepts_eager_mode
     debug: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
-    monkeypatch.setattr("harness.execution.compile_check.check_compilation", check_compilation)
+    monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", check_compilation)
+    monkeypatch.setattr("harness.launch.ray_tune.trial.compiler_warning", lambda _: "no gcc")
     monkeypatch.setattr("harness.execution.compile_check.compiler_warning", lambda _: "no gcc")
     monkeypatch.setattr("harness.launch.debug.list_local_gpus", lambda: [("GPU", LARGE_GPU_GB * 10**9, True)])
     monkeypatch.setattr("harness.launch.debug.require_gpu", lambda _: None)

@@ -29,51 +29,52 @@ def run_compile_checks(
 ) -> dict[str, str]:
     """Compare compiled and eager code on the GPUs, unless cached; return the errors of configurations that cannot run.
 
-    After a failed check, short work runs without compilation. Raises ConfigError if no configuration can run.
+    After a failed check, short work runs without compilation. Raises ConfigError if no GPU can be used at all.
     """
     say(f"checking torch.compile for {pluralize(len(keys), 'configuration')}; this takes minutes the first time")
-    gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}.difference(faulty)
-    failed_nodes: list[str] = []
-    notes = []
+    gpu_nodes = {node for node, resources in list_nodes().items() if resources.get("GPU")}
+    avoided = {key: list(faulty) for key in keys}  # a configuration's failure says little about the node
+    answers: dict[str, Any] = {}
     left = keys
-    for retries in reversed(range(1 + count_retries(len(gpu_nodes)))):
-        answers = _ask_gpus_to_check(left, setup, gpus, say, [*faulty, *failed_nodes])
-        notes += [answer for answer in answers.values() if isinstance(answer, str)]
-        failures = {key: answer for key, answer in answers.items() if isinstance(answer, NodeError)}
-        errors = {key: locate_error(*failure.args) for key, failure in failures.items()}
-        left = list(failures)
-        failed_nodes += [node for failure in failures.values() for node in failure.args[1]]
-        if not (left and retries) or gpu_nodes.issubset(failed_nodes):
+    for retries in reversed(range(1 + count_retries(len(gpu_nodes.difference(faulty))))):
+        answers |= _ask_gpus_to_check({key: avoided[key] for key in left}, setup, gpus, say)
+        failed = [key for key in left if isinstance(answers[key], NodeError)]
+        for key in failed:
+            avoided[key] += answers[key].args[1]
+        left = [key for key in failed if gpu_nodes.difference(avoided[key])]
+        if not (left and retries):
             break
-        say(f"retrying the check: {errors[left[0]]}")
+        say(f"retrying the check: {locate_error(*answers[left[0]].args)}")
 
-    unusable = [key for key in left if isinstance(failures[key], UnusableGpuError)]
-    if unusable and left == keys:
+    errors = {key: locate_error(*answer.args) for key, answer in answers.items() if isinstance(answer, NodeError)}
+    unusable = [key for key in errors if isinstance(answers[key], UnusableGpuError)]
+    if unusable and len(errors) == len(keys):
         request_other_node()
         raise ConfigError(errors[unusable[0]])
-    refused = {key: errors[key] for key in left if setup.context.compiled_hours.get(key, 0) > MOST_EAGER_HOURS}
-    if len(refused) == len(keys):
-        raise ConfigError(errors[keys[0]])
-    notes += [f"not compiled (slower): {errors[key]}" for key in left if key not in refused]
+    refused = {key: errors[key] for key in errors if setup.context.compiled_hours.get(key, 0) > MOST_EAGER_HOURS}
+    notes = [answer for answer in answers.values() if isinstance(answer, str)]
+    notes += [f"not compiled (slower): {errors[key]}" for key in errors if key not in refused]
     for note in dict.fromkeys(notes):
         say(note)
     return refused
 
 
-def _ask_gpus_to_check(
-    keys: list[str], setup: TrialSetup, gpus: ClusterGpus, say: Say, avoided: list[str]
-) -> dict[str, Any]:
-    """Run each check in its own process, so that a crash affects no other; return their notes or NodeErrors."""
+def _ask_gpus_to_check(avoided: dict[str, list[str]], setup: TrialSetup, gpus: ClusterGpus, say: Say) -> dict[str, Any]:
+    """Check each key on a node that it need not avoid; return their notes or NodeErrors.
+
+    Each check has its own process, so that a crash affects no other.
+    """
     setup = replace(setup, context=replace(setup.context, device="cuda:0", threads=gpus.cores_per_gpu))
-    options = {"num_cpus": gpus.cores_per_gpu, "num_gpus": 1, "label_selector": avoid_nodes(avoided)}
+    options = {"num_cpus": gpus.cores_per_gpu, "num_gpus": 1}
     check = ray.remote(max_retries=0, **options)(_check_on_gpu)  # Ray would retry on the same node
-    names = {key: f"check-{secrets.token_hex(4)}" for key in keys}
-    answers = dict.fromkeys(keys)
+    names = {key: f"check-{secrets.token_hex(4)}" for key in avoided}
+    answers = dict.fromkeys(avoided)
     with Watchdog(setup, say) as watchdog:
         running = {}
         for key, name in names.items():
             watchdog.watch_compile_check(name)
-            running[check.remote(key, setup, name)] = key
+            placed = check.options(label_selector=avoid_nodes(avoided[key]))
+            running[placed.remote(key, setup, name)] = key
         while running:
             (task,), _ = ray.wait(list(running))
             key = running.pop(task)

@@ -7,6 +7,7 @@ import resource
 import signal
 import socket
 import sys
+from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -45,15 +46,15 @@ def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
 ) -> None:
     answers = {"a": NodeError("ECC error", ["a"]), "b": "a note"}
     monkeypatch.setattr(
-        compile_checks, "_ask_gpus_to_check", lambda *given: {"key": answers[min(answers.keys() - given[-1])]}
+        compile_checks, "_ask_gpus_to_check", lambda avoided, *_: {"key": answers[min({*answers} - {*avoided["key"]})]}
     )
     said = list[str]()
     compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
     assert said[-1] == "a note"
     answers["b"] = NodeError("no compiler", ["b"])
     run_context = replace(run_context, compiled_hours={"key": 25.0})
-    with raises_naming(ConfigError, "host-b", "no compiler"):
-        compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), said.append)
+    refused = compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(16), print)
+    assert mentions(refused["key"], "host-b", "no compiler")
 
 
 def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
@@ -62,7 +63,7 @@ def test_compiled_code_is_checked_although_half_the_nodes_are_faulty(
     nodes |= dict.fromkeys("abcdefgh", NODE)
     answers = {node: NodeError("ECC error", [node]) for node in "abcd"} | {"e": "a note"}
     monkeypatch.setattr(
-        compile_checks, "_ask_gpus_to_check", lambda *given: {"key": answers[min(answers.keys() - given[-1])]}
+        compile_checks, "_ask_gpus_to_check", lambda avoided, *_: {"key": answers[min({*answers} - {*avoided["key"]})]}
     )
     said = list[str]()
     compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(64), said.append)
@@ -75,10 +76,10 @@ def test_a_failed_check_affects_only_its_configuration_and_refuses_only_long_wor
 ) -> None:
     asked = []
 
-    def check(keys: list[str], *given: Any) -> dict[str, NodeError | None]:
-        asked.append(keys)
-        node = min({"a", "b"} - set(given[-1]))
-        return {key: None if key == "good" else NodeError(f"{key} crashed", [node]) for key in keys}
+    def check(avoided: dict[str, list[str]], *_: Any) -> dict[str, NodeError | None]:
+        asked.append(list(avoided))
+        node = "b" if avoided["long"] else "a"
+        return {key: None if key == "good" else NodeError(f"{key} crashed", [node]) for key in avoided}
 
     monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", check)
     hours = {"good": 1000.0, "short": 20.0, "also short": 20.0, "long": 25.0}
@@ -88,6 +89,26 @@ def test_a_failed_check_affects_only_its_configuration_and_refuses_only_long_wor
     assert list(refused) == ["long"]
     assert mentions(said[-1], "also short crashed")
     assert asked == [list(hours), ["short", "also short", "long"]]
+
+
+@pytest.mark.usefixtures("nodes")
+def test_a_broken_configuration_does_not_keep_others_off_the_only_healthy_node(
+    run_context: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rounds = [
+        {"depth": NodeError("a bug", ["a"]), "pretrain": NodeError("ECC error", ["b"])},
+        {"depth": NodeError("ECC error", ["b"]), "pretrain": None},
+    ]
+    asked = []
+
+    def check(avoided: dict[str, list[str]], *_: Any) -> Any:
+        asked.append(deepcopy(avoided))
+        return rounds.pop(0)
+
+    monkeypatch.setattr(compile_checks, "_ask_gpus_to_check", check)
+    setup = TrialSetup(replace(run_context, compiled_hours={"depth": 5.0, "pretrain": 1200.0}), Path(), {})
+    assert compile_checks.run_compile_checks(["depth", "pretrain"], setup, ClusterGpus(16), print) == {}
+    assert asked[1] == {"depth": ["a"], "pretrain": ["b"]}
 
 
 @pytest.mark.ray
@@ -107,11 +128,10 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
     log.parent.mkdir(parents=True)
     said = list[str]()
     options = {"include_dashboard": False, "runtime_env": {"worker_process_setup_hook": plant_crash}}
-    with (
-        ray.init(address="local", num_cpus=1, num_gpus=1, **options),
-        raises_naming(ConfigError, socket.gethostname(), "Segmentation fault", log),
-    ):
-        compile_checks.run_compile_checks([key], TrialSetup(run_context, tmp_path, {}), ClusterGpus(1), said.append)
+    setup = TrialSetup(run_context, tmp_path, {})
+    with ray.init(address="local", num_cpus=1, num_gpus=1, **options):
+        refused = compile_checks.run_compile_checks([key], setup, ClusterGpus(1), said.append)
+    assert mentions(refused[key], socket.gethostname(), "Segmentation fault", log)
     assert mentions("\n".join(said), "launch_kernel")
     assert log.read_text().count("Fatal Python error") == 1, "Ray must not repeat the check"
 

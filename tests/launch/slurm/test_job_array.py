@@ -28,7 +28,7 @@ from harness.planning.simulation import predict_run_hours, simulate_schedule
 from harness.planning.site import Site
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder
-from tests.support.messages import raises_naming
+from tests.support.messages import mentions, raises_naming
 from tests.support.written_runs import write_run
 
 pytest.importorskip("ray.tune")
@@ -150,8 +150,12 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
         "_ask_gpus_to_check",
         lambda keys, *_: {key: trial.check_compiled_code(key, run_context) for key in keys},
     )
-    with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
-        compile_checks.run_compile_checks(["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(8), lambda _: None)
+    arguments = (["key"], TrialSetup(run_context, Path(), {}), ClusterGpus(8), print)
+    if fault == "code":
+        assert mentions(compile_checks.run_compile_checks(*arguments)["key"], "node", "compiler")
+    else:
+        with raises_naming(ConfigError, "node", "self-test" if is_gpu_faulty else "compiler"):
+            compile_checks.run_compile_checks(*arguments)
     assert one_node_job.exists() == (fault != "code")
 
 
