@@ -67,7 +67,8 @@ class LeaseOwner:
 
     @classmethod
     def this_process(cls) -> LeaseOwner:
-        job = os.environ.get("SLURM_JOB_ID", "")
+        # a shell on a login node may have the id of a job, but outlives it
+        job = os.environ.get("SLURM_JOB_ID", "") if "SLURMD_NODENAME" in os.environ else ""
         return cls(socket.gethostname(), os.getpid(), _process_start_time(os.getpid()), pid_namespace_id(), job)
 
     @property
@@ -175,8 +176,9 @@ def seems_abandoned(folder: Path) -> bool:
     if beat is None or time.time() - beat / 1e9 > LEASE_TIMEOUT_SECONDS + MAX_CLOCK_SKEW_SECONDS:
         return True
     owner = read_lease(folder)
-    if owner and owner.job.isdecimal() and owner.job != os.environ.get("SLURM_JOB_ID"):
-        return owner.is_dead or _has_job_ended(owner.job, time.monotonic() // HEARTBEAT_SECONDS)
+    if owner and owner.job.isdecimal() and owner.space != pid_namespace_id():
+        is_own_job = owner.job == os.environ.get("SLURM_JOB_ID")
+        return not is_own_job and _has_job_ended(owner.job, time.monotonic() // HEARTBEAT_SECONDS)
     return owner is not None and owner.is_dead
 
 

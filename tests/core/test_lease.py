@@ -210,5 +210,15 @@ def test_a_fresh_lease_of_an_ended_slurm_job_seems_abandoned(
     monkeypatch.setenv("PATH", str(tmp_path))
     with monkeypatch.context() as in_job:
         in_job.setenv("SLURM_JOB_ID", job)
+        in_job.setenv("SLURMD_NODENAME", "node1")
         elsewhere(tmp_path)
     assert lease.seems_abandoned(tmp_path) == (state in ("CANCELLED", "PENDING"))
+
+
+def test_a_login_shell_outlives_the_job_whose_id_it_has(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_program(tmp_path / "squeue", "print('75 COMPLETED')")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with monkeypatch.context() as in_salloc:
+        in_salloc.setenv("SLURM_JOB_ID", "75")
+        elsewhere(tmp_path)
+    assert not lease.seems_abandoned(tmp_path)
