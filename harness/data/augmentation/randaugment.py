@@ -81,6 +81,8 @@ def _posterize(images: Tensor, bits: int) -> Tensor:
 
 def _sharpen(images: Tensor, factor: float) -> Tensor:
     """Blend the inner pixels with Pillow's smoothing filter, which weights a pixel by 5 and its neighbours by 1."""
+    if min(images.shape[2:]) < 3:  # there are no inner pixels
+        return images
     values = images.float()
     inner = values[..., 1:-1, 1:-1]
     smooth = ((avg_pool2d(values, 3, stride=1, divisor_override=1) + 4 * inner) / 13).round_()
