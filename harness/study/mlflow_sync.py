@@ -19,7 +19,7 @@ from harness.config.experiment.definition import name_owner
 from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder, read_if_valid
 from harness.core.errors import ConfigError
-from harness.core.files import list_folder
+from harness.core.files import list_folder, path_exists
 from harness.core.text import Say, print_notice
 from harness.planning.plan import NeededRun, Plan
 from harness.planning.site import Site
@@ -87,15 +87,22 @@ def sync_home(site: Site, warn: Say = print_notice) -> int:
     results = read_results(site.runs, site.runs.keys(), warn=warn)
     mlflow.tag_lost_rows(site.runs)
     for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
+        folder = experiment_folder(name)
         try:
             table_spec = expand_experiment(recall_experiment(name, profile), profile)
-        except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
+        except OSError as error:
+            warn(f"{error}; {name} was not sent to MLflow")
+            continue
+        except ConfigError as error:  # such as an experiment that was never saved here, or has been deleted
+            saved = read_if_valid(name)
+            has_other_profile = saved is not None and saved.profile not in ("", profile)
             if name != name_owner(name):  # the best trials of its search are no longer known
                 mlflow.hide_experiment(profile, name)
+            elif path_exists(folder / EXPERIMENT_FILE) and not has_other_profile:
+                warn(f"{error}; {name} was not sent to MLflow")
             continue
         if _has_begun(table_spec, results):
             _sync(mlflow, [table_spec], results, site, warn)
-            folder = experiment_folder(name)
             send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
     return mlflow.rows_sent
 

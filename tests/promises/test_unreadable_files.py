@@ -31,8 +31,9 @@ def test_an_experiment_with_an_unknown_key_keeps_its_file_and_its_results(
         capsys.readouterr()
         assert main([command, "mine"]) == 2
         assert mentions(capsys.readouterr().err, "experiment.yaml:1", name)
-    for command in ("list experiments", "status", "export results", "mlflow sync", "clean --yes"):
+    for command in ("list experiments", "status", "export results", "clean --yes"):
         assert main(command.split()) in (0, 2)
+    assert main(["mlflow", "sync"]) == 1
     assert saved_file("mine").read_text() == f"{line}\n{definition}"
     saved_file("mine").write_text(definition)
     assert read_scores("mine") == scores

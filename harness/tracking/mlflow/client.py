@@ -57,7 +57,7 @@ from harness.core.files import (
     write_atomically,
     write_durably,
 )
-from harness.core.text import mask_address, mask_secrets
+from harness.core.text import mask_address, mask_secrets, print_notice
 from harness.specs.metric_names import stored_name
 from harness.tracking.mlflow.rows import (
     CREATED_TAG,
@@ -192,7 +192,7 @@ class Mlflow:
                     chosen = self._send_row(experiment_id, place, results.runs)
                 if row and is_complete(chosen, row):
                     complete.append(chosen)
-                    self._send_config(chosen, place, warn)
+                    self._send_config(chosen, place, print_notice)  # the row is complete without it
         return self._parse_rows(complete, warn)
 
     def send_rows(self, defined: TableSpec, asked: TableSpec, runs: RunsFolder, warn: Warn) -> None:

@@ -360,7 +360,7 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
     assert main(SYNC) == 0
     site.runs.record_file(first.evaluation_key).write_text("{")
     site.runs.metric_log(second.encoder_key).path.write_text("nonsense\n")
-    assert main(SYNC) == 0
+    assert main(SYNC) == 1
     assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [10.0, 20.0]
     warnings = capsys.readouterr().err
     assert first.evaluation_key in warnings
@@ -381,7 +381,7 @@ def test_a_curve_that_cannot_be_read_holds_back_no_other_row(
 
     with monkeypatch.context() as patch:
         patch.setattr(MetricLog, "read_first_reports", fail_for_one)
-        assert main(SYNC) == 0
+        assert main(SYNC) == 1
     assert [row.data.metrics[SHOWN_VALID] for row in find_runs(site)] == [20.0]
     assert mentions(capsys.readouterr().err, unreadable)
     assert main(SYNC) == 0
@@ -632,7 +632,7 @@ def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, caps
     site.runs.metric_log(refused.encoder_key).append(4, {"pretrain.a//b": 1.0})
     site.runs.metric_log(renamed.encoder_key).append(4, {"pretrain.acc@1": 2.0})
     write_run(site.runs, renamed.encoder, updates=(), results={"pretrain.acc@1": 3.0})
-    assert main(SYNC) == 0
+    assert main(SYNC) == 1
     rows = find_runs(site, condition="attributes.status = 'FINISHED' AND params.seed != ''")
     assert [row.data.metrics[SHOWN_VALID] for row in rows] == [20.0, 30.0]
     assert (rows[0].data.metrics["pretrain.acc_1"], rows[0].data.metrics["final.acc_1"]) == (2.0, 3.0)

@@ -20,6 +20,7 @@ from mlflow.entities import Run, ViewType
 import harness
 from harness.cli import main
 from harness.config.expansion.table_spec import CellSeed
+from harness.config.site_settings import experiments_folder
 from harness.planning.site import read_site
 from harness.specs.datasets import dataset_facts
 from harness.study.mlflow_sync import BackgroundSync
@@ -323,6 +324,15 @@ def test_sync_retries_a_read_and_fails_if_a_row_is_still_missing(
     with failing("*/spool.jsonl", failures):
         assert main(["mlflow", "sync"]) == code
     assert list_scores(list_rows(store)) == ([] if code else [10, 20])
+
+
+@pytest.mark.usefixtures("store")
+def test_sync_fails_if_it_cannot_read_an_experiment(capsys: pytest.CaptureFixture[str]) -> None:
+    write_sweep()
+    (file,) = experiments_folder().glob("*/experiment.yaml")
+    file.write_text(file.read_text() + "x: [")
+    assert main(["mlflow", "sync"]) == 1
+    assert file.parent.name in capsys.readouterr().err
 
 
 def test_sync_closes_the_empty_row_of_a_concurrent_command(store: str) -> None:
