@@ -41,8 +41,8 @@ CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a lin
 # A run may be this many times slower than assumed. The lowest published speed of an H100 is half of the assumed
 # speed, and a 2.0 GHz Xeon took 1.4 to 2 times as long as the assumed CPU core.
 UNMEASURED_SLOWDOWN = 2
-SPEED_WITHOUT_FFCV = 0.8  # MEASURED: loader throughput on one core, relative to FFCV (docs/benchmarks.md)
-MOST_IMAGES_S_WITHOUT_FFCV = 4000  # with any number of cores; predicted from the time for which it holds the GIL
+SPEED_WITHOUT_FFCV = 0.88  # MEASURED: loader throughput on one and two cores, relative to FFCV (docs/benchmarks.md)
+MOST_IMAGES_S_WITHOUT_FFCV = 4000  # ASSUMED: two thirds of what the GIL allows, because training needs it too
 # A core's time to decode and crop a JPEG file. This line fits the measurements of ImageNet in experiments/costs.yaml.
 DECODING_S_AN_IMAGE = 0.26e-3
 DECODING_S_A_BYTE = 11.1e-9
