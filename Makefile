@@ -1,65 +1,63 @@
 # The commands of this project. Each of them sets up .venv on first use; `make help` lists them.
-HARNESS_PRECISION := $(or $(PRECISION),$(HARNESS_PRECISION))
-export HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_EXPERIMENTS HARNESS_SCRATCH HARNESS_DEVICES HARNESS_THREADS HARNESS_GPU_SHARE HARNESS_COMPILE MLFLOW_TRACKING_URI RAY_ADDRESS
-# Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
-unexport PYTHONDONTWRITEBYTECODE
-from_command_line = $(if $(filter command,$(origin $(1))),$($(1)))
-ROWS = $(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
-  $(if $(and $(LABEL),$(ENCODER)$(METHOD)$(call from_command_line,LABEL)),--label '$(subst ','\'',$(LABEL))')
-STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(DIFFERENCES),--$(if $(filter 0,$(DIFFERENCES)),no-)differences) \
-  $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
-# PROFILE in the environment reaches the harness by itself, as a default.
-OPTIONS = $(if $(call from_command_line,PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') \
-  $(ROWS) $(STATISTICS) $(if $(CELL),--cell '$(CELL)')
-REPORTING = $(OPTIONS) $(if $(FROM),--from '$(FROM)')
-PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
-# Read SLURM variables only from the command line, because a name such as TIME means something else in the environment.
-job_option = $(if $(call from_command_line,$(1)),--$(2)='$($(1))')
-SLURM_OPTIONS = $(if $(filter-out 0,$(call from_command_line,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
-  $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
-  $(call job_option,JOBS,jobs) $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
+
+# Variables for the command line, as in `make table5b PROFILE=imagenet SEEDS=1`. ARGS takes any other option of the program.
+EXPERIMENT_VARIABLES = PROFILE SEEDS CELL TABLES GPU GPUS ARGS
+SLURM_VARIABLES = SUBMIT ACCOUNT PARTITION NODES GPUS_PER_NODE JOBS TIME SBATCH
+# Programs read these from the environment, where make puts every variable of its command line.
+ENVIRONMENT_VARIABLES = HARNESS_% RAY_% MLFLOW_% CUDA_% CLUSTER_%
+
+# A misspelt variable would otherwise be ignored.
+GIVEN = $(foreach name,$(.VARIABLES),$(if $(filter command,$(origin $(name))),$(name)))
+UNKNOWN := $(filter-out $(EXPERIMENT_VARIABLES) $(SLURM_VARIABLES) $(ENVIRONMENT_VARIABLES),$(GIVEN))
+$(if $(UNKNOWN),$(error unknown variable $(UNKNOWN); use $(EXPERIMENT_VARIABLES) or $(SLURM_VARIABLES), as in ARGS='--set epochs=10'))
+
+# In the environment, names such as TIME mean something else, so only the command line may set them.
+GPU =
+GPUS =
+ARGS =
+SUBMIT =
+ACCOUNT =
+PARTITION =
+NODES =
+GPUS_PER_NODE =
+JOBS =
+TIME =
+SBATCH =
+
+# An exported PROFILE is only a default, which the harness reads itself.
+OPTIONS = $(if $(filter PROFILE,$(GIVEN)),--profile $(PROFILE))
+OPTIONS += $(if $(SEEDS),--seeds $(SEEDS))
+OPTIONS += $(if $(CELL),--cell '$(CELL)')
+OPTIONS += $(if $(GPU),--gpu $(GPU))
+OPTIONS += $(if $(GPUS),--gpus $(GPUS))
+OPTIONS += $(if $(filter-out 0,$(SUBMIT)),--submit)
+OPTIONS += $(if $(ACCOUNT),--account $(ACCOUNT))
+OPTIONS += $(if $(PARTITION),--partition $(PARTITION))
+OPTIONS += $(if $(NODES),--nodes $(NODES))
+OPTIONS += $(if $(GPUS_PER_NODE),--gpus-per-node $(GPUS_PER_NODE))
+OPTIONS += $(if $(JOBS),--jobs $(JOBS))
+OPTIONS += $(if $(TIME),--time $(TIME))
+OPTIONS += $(if $(SBATCH),--sbatch='$(SBATCH)')
+OPTIONS += $(ARGS)
+
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
 HARNESS = exec .venv/bin/harness
-# The prerequisites of the tables $(1). With the laptop profile, these tables and all figures use only the digits and need no FFCV.
-DIGITS_TABLES = 1 1a 1b 2 2a 2b 5 5a 5b 6 7 8 9 14% 15% 16 17 18 19 20 21 22 extras fractions% raft% simclr_steps figure%
-may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(SLURM_OPTIONS))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
-needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
-
-# Stop if one of the variables $(1) is on the command line, but none of the requested targets $(2) would use it.
-GOALS = $(or $(MAKECMDGOALS),help)
-only_for = $(foreach name,$(1),$(if $(call from_command_line,$(name)),$(if $(filter $(2),$(GOALS)),, \
-  $(error $(name) does not apply to `make $(GOALS)`, only to: $(subst %,*,$(2))))))
-TABLE_TARGETS = table% figure% all plan% smoke-test-% report% findings paper status doctor
-JOB_TARGETS = table% figure% all smoke-test-% accept% doctor
-$(call only_for,CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS,$(TABLE_TARGETS))
-$(call only_for,SEEDS PRECISION,$(TABLE_TARGETS) accept%)
-$(call only_for,PROFILE,$(TABLE_TARGETS) accept)
-$(call only_for,TABLES,tables plan report paper status doctor)
-$(call only_for,FROM,report% findings paper)
-$(call only_for,TWO_COLUMNS,paper)
-$(call only_for,SUBMIT ACCOUNT PARTITION NODES GPUS_PER_NODE JOBS TIME SBATCH,$(JOB_TARGETS))
-$(call only_for,GPUS,$(JOB_TARGETS) plan%)
-$(call only_for,GPU,plan%)
-$(call only_for,PORT,ui)
-$(call only_for,SAMPLE,bench-loader)
-$(call only_for,JSON,bench-loader bench-step)
-$(call only_for,FAULT_SEEDS,soak)
-$(call only_for,CLUSTER_FOLDER CLUSTER_DEBIAN,test-cluster)
-$(call only_for,FRESH,try-fresh)
-$(if $(call from_command_line,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
+# FFCV takes a minute to compile, and the laptop profile's few images load fast enough without it.
+INSTALLED = .venv/ready $(if $(filter-out laptop,$(PROFILE))$(filter-out 0,$(SUBMIT)),.venv/ffcv)
+# Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures all plan report status doctor ui sync test test-rest test-all test-cluster soak calibrate check bench-loader
 .PHONY: bench-step bench-frozen accept accept-cifar10 findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
-.SECONDEXPANSION:
 
 ##@ Get started
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z0-9% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo; echo "List all tables, figures and profiles: .venv/bin/harness list"
-	@echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_DEVICES"
-	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS JOBS TIME SBATCH"
+	@echo "Variables: $(EXPERIMENT_VARIABLES)"
+	@echo "On SLURM: $(SLURM_VARIABLES)"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
@@ -73,67 +71,66 @@ setup: ## create .venv with all dependencies, including FFCV; rerun it to instal
 	@echo 'setup: `source .venv/bin/activate` puts `harness` on your PATH'
 
 ##@ Make tables and figures
-table%: $$(call needs,$$*) ## train and evaluate what a table such as table5b still needs, then print the table
-	@$(HARNESS) run $@ $(OPTIONS) $(SLURM_OPTIONS)
+table%: $(INSTALLED) ## train and evaluate what a table such as table5b still needs, then print the table
+	@$(HARNESS) run $@ $(OPTIONS)
 
-figure%: $(call needs) ## train and evaluate what a figure such as figure3a still needs, then draw the figure
-	@$(HARNESS) run $@ $(OPTIONS) $(SLURM_OPTIONS)
+figure%: $(INSTALLED) ## train and evaluate what a figure such as figure3a still needs, then draw the figure
+	@$(HARNESS) run $@ $(OPTIONS)
 
-tables: $(call needs,$(or $(TABLES),tables)) ## make Tables 1-22 of the BYOL paper, or a selection such as TABLES="5a table14 figure3b"
-	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
+tables: $(INSTALLED) ## make Tables 1-22 of the BYOL paper, or a selection such as TABLES="5a table14 figure3b"
+	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS)
 
-figures: $(call needs) ## make all figures
-	@$(HARNESS) run figures $(OPTIONS) $(SLURM_OPTIONS)
+figures: $(INSTALLED) ## make all figures
+	@$(HARNESS) run figures $(OPTIONS)
 
-all: $(call needs,all) ## make every table and figure, including RAFT's, with the findings and the HTML page
-	@$(HARNESS) run all $(OPTIONS) $(SLURM_OPTIONS)
+all: $(INSTALLED) ## make every table and figure, including RAFT's, with the findings and the HTML page
+	@$(HARNESS) run all $(OPTIONS)
 
 ##@ Plan and test before a long sweep
 # Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
-plan-table% plan-figure%: $(call needs) ## estimate the cost of a table or figure without running anything
-	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
+plan-table% plan-figure%: $(INSTALLED) ## estimate the cost of a table or figure without running anything
+	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS)
 
-smoke-test-table% smoke-test-figure%: $$(call needs,$$(subst smoke-test-,,$$@)) ## try each type of run in a table for a few steps, and report problems
-	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS) $(SLURM_OPTIONS)
+smoke-test-table% smoke-test-figure%: $(INSTALLED) ## try each type of run in a table for a few steps, and report problems
+	@$(HARNESS) smoke-test $(@:smoke-test-%=%) $(OPTIONS)
 
-# These targets are meant for GPUs. PROFILE tells that to tools/setup.sh, which chooses the build of torch.
+# These targets are meant for GPUs, and tools/setup.sh reads PROFILE to choose the build of torch.
 accept accept-cifar10: export PROFILE = imagenet
 
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
-	@$(HARNESS) run experiments/accept_cifar10.yaml --replace --profile imagenet $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
+	@$(HARNESS) run experiments/accept_cifar10.yaml --replace --profile imagenet $(OPTIONS)
 
-# Read PROFILE only from the command line: a PROFILE in the environment is meant for the tables.
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) run experiments/accept.yaml --replace --profile $(or $(call from_command_line,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(SLURM_OPTIONS)
+	@$(HARNESS) run experiments/accept.yaml --replace --profile imagenet $(OPTIONS)
 
-plan: $(call needs) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
-	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
+plan: $(INSTALLED) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
+	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS)
 
 ##@ Report on finished runs
-report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs [FROM=results.json]
-	@$(HARNESS) report $(@:report-%=%) $(REPORTING)
+report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs [ARGS='--from FILE']
+	@$(HARNESS) report $(@:report-%=%) $(OPTIONS)
 
-report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
-	@$(HARNESS) report $(or $(TABLES),all) $(REPORTING)
+report: .venv/ready ## write all tables, figures and the HTML page from finished runs [ARGS='--from FILE']
+	@$(HARNESS) report $(or $(TABLES),all) $(OPTIONS)
 
-findings: .venv/ready ## compare the papers' findings with ours, from finished runs [FROM=results.json]
-	@$(HARNESS) report findings $(REPORTING)
+findings: .venv/ready ## compare the papers' findings with ours, from finished runs [ARGS='--from FILE']
+	@$(HARNESS) report findings $(OPTIONS)
 
-paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [TWO_COLUMNS=1] [FROM=results.json]
-	@$(HARNESS) report --pdf $(or $(TABLES),all) $(REPORTING) $(if $(filter-out 0,$(TWO_COLUMNS)),--columns 2)
+paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [ARGS='--columns 2']
+	@$(HARNESS) report --pdf $(or $(TABLES),all) $(OPTIONS)
 
 ##@ Inspect runs and machines
 status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
-doctor: $(call needs,$(or $(TABLES),tables)) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
-	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(SLURM_OPTIONS)
+doctor: $(INSTALLED) ## check this machine or the cluster at RAY_ADDRESS, and suggest fixes
+	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS)
 
 sync: .venv/ready ## send all records and metrics to MLflow
 	@$(HARNESS) mlflow sync
 
-ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
-	@$(HARNESS) mlflow ui $(if $(PORT),--port $(PORT))
+ui: .venv/ready ## show the runs in MLflow's web interface [ARGS='--port 5000']
+	@$(HARNESS) mlflow ui $(ARGS)
 
 # The Python packages for tests and checks are installed on first use, because the tables do not need them.
 .venv/dev: .venv/ready tests/requirements.txt
@@ -169,10 +166,10 @@ test-all: test test-rest ## run both, as CI does
 	  -r tools/torch/newest.txt
 	@touch $@
 
-soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaustive and random tests, the mock GPUs with the newest torch, and a sweep under random faults [FAULT_SEEDS="0 1"]
+soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaustive and random tests, the mock GPUs with the newest torch, and a sweep under random faults [ARGS='--seed 0 1']
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak tests
 	@PYTHONPATH="$(CURDIR)/.venv/newest" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
-	@.venv/bin/python -m tests.support.stress.chaos $(if $(FAULT_SEEDS),--seed $(FAULT_SEEDS))
+	@.venv/bin/python -m tests.support.stress.chaos $(ARGS)
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep] [CLUSTER_DEBIAN=bookworm]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
@@ -205,13 +202,12 @@ check: .venv/dev ## check style, types, imports, declared dependencies, shell sc
 	@touch $@
 
 ##@ Measure speed
-bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed with others: SAMPLE=a parquet file of JPEGs [JSON=FILE]
-	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
-	  $(if $(JSON),--json $(JSON))
+bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed with others: ARGS='PARQUET_OF_JPEGS [--json FILE]'
+	@.venv/bin/python bench/loader.py $(ARGS)
 
-bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU [JSON=FILE]
-	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
-	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
+bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU
+	@.venv/bin/python -W ignore -m bench.step --feed
+	@.venv/bin/python -W ignore -m bench.step_host
 
 bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
 	@.venv/bin/python -m bench.frozen
@@ -236,8 +232,8 @@ format: .venv/dev ## format the code with ruff
 	@.venv/bin/ruff check --fix
 	@.venv/bin/ruff format
 
-try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [FRESH="trixie:root"]
-	@bash tools/try_fresh.sh $(FRESH)
+try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [ARGS=trixie:root]
+	@bash tools/try_fresh.sh $(ARGS)
 
 lock: .venv/ready ## update requirements.lock, and the locks of tests/, docs/, tools/torch/ and the image, from pyproject.toml
 	@bash tools/lock.sh

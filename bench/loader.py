@@ -1,4 +1,4 @@
-"""Compare the speed of our data loader with that of others: `make bench-loader SAMPLE=FILE [JSON=FILE]`.
+"""Compare the speed of our data loader with that of others: `make bench-loader ARGS='FILE [--json FILE]'`.
 
 SAMPLE is a parquet file of JPEGs.
 

@@ -1,4 +1,4 @@
-"""Compare the speed of a pretraining step with other implementations: `make bench-step [JSON=FILE]`.
+"""Compare the speed of a pretraining step with other implementations: `make bench-step`.
 
 The benchmark needs only torch and torchvision, and leaves out measurements for which other packages are missing. The
 benchmark measures the harness's step (compiled on a GPU), the step from lightly's documentation if lightly is

@@ -40,7 +40,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Make a short table
-        run: make table5b CELL=byol SET='schedule.epochs=2 evaluate.epochs=2'
+        run: make table5b CELL=byol ARGS='--set schedule.epochs=2 evaluate.epochs=2'
       - name: Test the arithmetic and the loader
         run: |
           make .venv/dev

@@ -80,7 +80,7 @@ def write_command_for_rest(command_line: str, oversized: OversizedCells) -> str:
     parser.add_argument("--gpus")
     _, (program, name, *words) = parser.parse_known_args(shlex.split(command_line))
     words = [program, "run" if name == "plan" else name, *words]
-    if precision := os.environ.get(PRECISION_VARIABLE):  # `make plan PRECISION=...` sets it only for the plan
+    if precision := os.environ.get(PRECISION_VARIABLE):  # `make plan HARNESS_PRECISION=...` sets it only for the plan
         words.insert(0, f"{PRECISION_VARIABLE}={precision}")
     return f"{shlex.join(words)} {oversized.option}"
 

@@ -40,7 +40,7 @@ Float32Precision = Literal["float32", "tf32"]
 # the centre crop for evaluation: its side is 224/256 of the image's shorter side, or the whole shorter side
 Crop = Literal["224/256", "largest"]
 ENCODER_FILE = "encoder.safetensors"  # holds the weights of a pretrained or imported encoder, in the folder of its run
-FLOAT16_REMEDY = "add PRECISION=float16 to `make`, or set HARNESS_PRECISION=float16"
+FLOAT16_REMEDY = "set HARNESS_PRECISION=float16"
 
 
 class SharedFeatures(NamedTuple):

@@ -200,7 +200,14 @@ def test_a_job_does_not_ask_for_other_nodes_for_ever(user: Submitter) -> None:
 
 
 def test_sigterm_passes_through_make(user: Submitter) -> None:
-    make = ("make", f"--file={CHECKOUT}/Makefile", "--old-file=.venv/ready", "table5b", "CELL=a*", 'LABEL="x"')
+    make = (
+        "make",
+        f"--file={CHECKOUT}/Makefile",
+        "--old-file=.venv/ready",
+        "table5b",
+        "CELL=a*",
+        "ARGS=--yes",
+    )
     _, log = user.finish(*make, stop_after="command")
     assert user.recorded("told")[0][:2] == ["run", "table5b"]
     assert user.slurm.asked == [f"requeue {JOB}"], log

@@ -145,7 +145,7 @@ def signal_workers(slurm: RealSlurm, nodes: list[str], signal: str) -> None:
 
 
 def test_mistakes_are_refused_before_the_queue(slurm: RealSlurm) -> None:
-    for mistake, answer in (("SET=optimizer.bas_lr=1", "base_lr"), ("PARTITION=mian", "invalid partition")):
+    for mistake, answer in (("ARGS=--set=optimizer.bas_lr=1", "base_lr"), ("PARTITION=mian", "invalid partition")):
         assert answer in slurm.run(make_table("mistakes", mistake), check=False)
     assert not slurm.run("squeue --noheader")
 

@@ -340,4 +340,4 @@ def test_options_never_contradict_each_other(
 def test_make_takes_a_job_only_from_its_command_line() -> None:
     command = [*MAKE_DRY_RUN, "table5b", "SUBMIT=1", "NODES=2", "JOBS=8"]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, env={"PATH": os.defpath, "TIME": "%E"})
-    assert shlex.split(printed)[-3:] == ["--submit", "--nodes=2", "--jobs=8"]
+    assert shlex.split(printed)[-5:] == ["--submit", "--nodes", "2", "--jobs", "8"]

@@ -205,7 +205,7 @@ def test_harness_devices_applies_to_all_runs_but_small_evaluations(
 
 def test_bfloat16_is_refused_if_one_gpu_lacks_it(plan_tables: Planner, table5b: Plan, site: Site) -> None:
     gpus = summarize_gpus([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16_KEY: 8.0}])
-    with pytest.raises(ConfigError, match="PRECISION=float16"):
+    with pytest.raises(ConfigError, match="HARNESS_PRECISION=float16"):
         predict_resources(table5b, site, gpus)
     assert predict_resources(plan_tables(expand_table("5b", "laptop", seeds=1, cell="byol")), site, gpus)
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,7 +12,7 @@ import pandas as pd
 import pytest
 
 import harness
-from harness.cli import main, parse_arguments
+from harness.cli import main
 from harness.config.expansion.expand import expand_experiment, expand_table
 from harness.config.experiment.naming import complete_name
 from harness.config.experiment.reading import saved_names
@@ -29,7 +27,7 @@ from harness.study import running
 from harness.study.report import report_folder
 from harness.study.study import Study
 from harness.tracking.records import Record
-from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 from tests.support.messages import mentions
 from tests.support.sweeps import find_file, saved_file, without_hashes
@@ -242,23 +240,3 @@ def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureF
     assert main(["status", *options, "--json"]) == 0
     runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
     assert any(mentions(without_hashes(run), "logistic", "table3-with-flat", "My net", "dtd") for run in runs)
-
-
-@pytest.mark.parametrize(
-    "target", soak_except(["table3", "plan-table3", "smoke-test-table3", "report-table3", "status", "doctor"], "table3")
-)
-def test_make_passes_encoders_and_label(target: str) -> None:
-    command = [
-        "make",
-        "-sn",
-        "-o",
-        ".venv/ready",
-        "-o",
-        ".venv/ffcv",
-        target,
-        "ENCODER=a/b epoch=9.ckpt",
-        "LABEL=Jo's net",
-    ]
-    printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    parsed = parse_arguments(shlex.split(printed.removeprefix("exec "))[1:])
-    assert (parsed.encoder, parsed.labels) == (["a/b", "epoch=9.ckpt"], {"epoch=9.ckpt": "Jo's net"})

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
-import subprocess
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +12,7 @@ import pandas as pd
 import pytest
 
 import harness
-from harness.cli import main, parse_arguments
+from harness.cli import main
 from harness.config.expansion.expand import expand_experiment, expand_table
 from harness.config.experiment.reading import saved_names
 from harness.config.saving import save_experiment
@@ -269,13 +267,6 @@ def test_a_table_from_elsewhere_reads_no_file_outside_its_folder(mine: str, tmp_
     files = {"experiment.yaml": f"extends: table1a\nmethods: [{mine}]\n"}
     with raises_naming(ConfigError, "theirs", "mine.py"):
         unpack_definition("theirs", json.dumps({"files": files, "datasets": {}}), tmp_path / "theirs")
-
-
-def test_make_passes_methods_and_label() -> None:
-    command = ["make", "-sn", "-o", ".venv/ready", "-o", ".venv/ffcv", "table3", "METHOD=a.py b.py", "LABEL=B"]
-    printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    parsed = parse_arguments(shlex.split(printed.removeprefix("exec "))[1:])
-    assert (parsed.method, parsed.labels) == (["a.py", "b.py"], {"b.py": "B"})
 
 
 @pytest.mark.parametrize(("name", "outputs"), [("moco", 128), ("dino", 256)])

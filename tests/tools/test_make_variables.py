@@ -1,4 +1,4 @@
-"""Check that make passes each documented variable on to the harness, or refuses it where it cannot apply."""
+"""Check that make passes each documented variable on to the harness, and refuses any other."""
 
 from __future__ import annotations
 
@@ -21,18 +21,9 @@ VARIABLES = {
     "SEEDS": ("7", "--seeds 7"),
     "TABLES": ("5a 14", "5a 14"),
     "CELL": ("byol_*", "--cell byol_*"),
-    "SET": ("epochs=7", "--set epochs=7"),
-    "METHOD": ("mine.py", "--method mine.py"),
-    "ENCODER": ("mine.pt", "--encoder mine.pt"),
-    "LABEL": ("byol=Ours", "--label byol=Ours"),
-    "BASELINE": ("simclr", "--baseline simclr"),
-    "DIFFERENCES": ("1", "--differences"),
-    "PLUS_MINUS": ("std", "--plus-minus std"),
-    "FROM": ("my results.json", "--from my results.json"),
-    "TWO_COLUMNS": ("1", "--columns 2"),
+    "ARGS": ("--caption 'two words'", "--caption two words"),
     "GPU": ("h100", "--gpu h100"),
     "GPUS": ("7", "--gpus 7"),
-    "PORT": ("7000", "--port 7000"),
     "SUBMIT": ("1", "--submit"),
     "ACCOUNT": ("lab", "--account lab"),
     "PARTITION": ("long", "--partition long"),
@@ -41,10 +32,6 @@ VARIABLES = {
     "JOBS": ("7", "--jobs 7"),
     "TIME": ("7:00", "--time 7:00"),
     "SBATCH": ("--exclusive", "--sbatch --exclusive"),
-    "SAMPLE": ("sample.parquet", "sample.parquet"),
-    "JSON": ("speeds.json", "--json speeds.json"),
-    "FAULT_SEEDS": ("7", "--seed 7"),
-    "FRESH": ("trixie:root", "trixie:root"),
 }
 
 
@@ -54,35 +41,32 @@ def dry_run(*words: str, **environment: str) -> subprocess.CompletedProcess[str]
     return subprocess.run(command, cwd=CHECKOUT, env=variables, capture_output=True, text=True, check=False)
 
 
-def test_every_documented_variable_is_checked() -> None:
-    page = (CHECKOUT / "docs" / "reference.md").read_text().partition("## Variables")[2].partition("## Output files")[0]
-    in_help = " ".join(re.findall(r"## .*|@echo \"(?:Variables|On SLURM): .*", MAKEFILE))
-    documented = {*re.findall(r"`([A-Z_]+)[`=]", page), *re.findall(r"\b([A-Z_]+)=", in_help)}
-    exported = ("HARNESS_", "MLFLOW_", "RAY_", "CLUSTER_", "PRECISION")  # programs read these from the environment
-    assert {name for name in documented if not name.startswith(exported)} == VARIABLES.keys()
+def test_every_variable_is_documented_and_checked() -> None:
+    known = " ".join(re.findall(r"^(?:EXPERIMENT|SLURM)_VARIABLES = (.*)", MAKEFILE, re.MULTILINE)).split()
+    assert set(known) == VARIABLES.keys()
+    assert mentions((CHECKOUT / "docs" / "reference.md").read_text(), *known)
 
 
 @pytest.mark.parametrize("variable", VARIABLES)
-def test_no_target_ignores_a_variable(variable: str) -> None:
+def test_a_variable_reaches_the_harness(variable: str) -> None:
     value, expected = VARIABLES[variable]
-    accepted = []
+    words = shlex.split(dry_run("tables", f"{variable}={value}").stdout)
+    assert mentions(re.sub(r"(--[a-z-]+)=", r"\1 ", " ".join(words)), expected)
+    parse_arguments(words[2:])
+
+
+def test_every_target_that_calls_the_harness_gives_it_a_valid_command() -> None:
     for target in TARGETS:
-        required = ["SAMPLE=other.parquet"] if target == "bench-loader" else []
-        ended = dry_run(target, *required, f"{variable}={value}")
-        if ended.returncode:
-            (refusal,) = ended.stderr.splitlines()
-            assert mentions(refusal, variable, target)
-            continue
-        accepted.append(target)
-        words = shlex.split(ended.stdout)
-        assert mentions(re.sub(r"(--[a-z-]+)=", r"\1 ", " ".join(words)), expected), target
+        words = shlex.split(dry_run(target).stdout.partition("\n")[0].removesuffix("\\"))
         if words[:2] == ["exec", ".venv/bin/harness"]:
             parse_arguments(words[2:])
-    assert accepted
 
 
-def test_a_single_table_is_reported_from_a_file() -> None:
-    assert shlex.split(dry_run("report-table5b", "FROM=x.json").stdout)[2:] == ["report", "table5b", "--from", "x.json"]
+def test_an_unknown_variable_is_refused() -> None:
+    ended = dry_run("table5b", "SET=epochs=3", "HARNESS_HOME=/shared")
+    assert ended.returncode == 2
+    assert mentions(ended.stderr, "SET", "ARGS")
+    assert "HARNESS_HOME" not in ended.stderr
 
 
 @pytest.mark.parametrize(
@@ -106,6 +90,5 @@ def test_a_profile_is_passed_only_if_the_user_has_set_it() -> None:
     assert "--profile" not in dry_run("report", "TABLES=other", PROFILE="cifar10").stdout, "it is only a default"
 
 
-def test_a_variable_is_not_refused_if_it_is_exported_or_another_target_uses_it() -> None:
-    assert dry_run("check", PROFILE="cifar10").returncode == 0
-    assert dry_run("check", "table5b", "PROFILE=cifar10").returncode == 0
+def test_slurm_variables_in_the_environment_are_ignored() -> None:
+    assert shlex.split(dry_run("table5b", TIME="%e", NODES="a,b", SUBMIT="1").stdout)[2:] == ["run", "table5b"]

@@ -21,7 +21,6 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
 from harness import Study
-from harness.config.experiment.definition import table_ids
 from harness.core.lease import hold_packages
 from harness.planning.estimate import announce_work
 from tests.support import CHECKOUT
@@ -314,8 +313,8 @@ def test_uv_knows_the_requirements_of_ffcv_without_building_it() -> None:
 
 def test_ffcv_is_tried_once_when_it_is_first_needed_and_again_only_on_request(tmp_path: Path) -> None:
     tried = []
-    for target in ("table5b", "table3", "table3", "setup"):
-        ended = run_make(tmp_path, target)
+    for words in ("table5b", "table3 PROFILE=cifar10", "table3 PROFILE=cifar10", "setup"):
+        ended = run_make(tmp_path, *words.split())
         assert ended.returncode == 0, ended.stderr
         tried.append(".venv/conda.log" in ended.stderr)
     assert tried == [False, True, False, True]
@@ -323,16 +322,14 @@ def test_ffcv_is_tried_once_when_it_is_first_needed_and_again_only_on_request(tm
 
 @pytest.mark.parametrize(
     "words",
-    ["table5b PROFILE=imagenet", "table5b SUBMIT=1", "table5b SET=data.dataset=pets", "tables", "smoke-test-table3"],
+    ["table5b PROFILE=imagenet", "table5b SUBMIT=1", "smoke-test-table3 PROFILE=cifar10", "accept"],
 )
 def test_ffcv_is_installed_before_jpeg_files_may_be_read(tmp_path: Path, words: str) -> None:
     assert installs_ffcv(tmp_path, *words.split())
 
 
-def test_only_tables_and_figures_on_the_digits_go_without_ffcv(tmp_path: Path) -> None:
-    for target in ("figures", *(f"table{table}" for table in table_ids())):
-        datasets = {run.dataset for run in Study(target).plan().plan.runs}
-        assert installs_ffcv(tmp_path, target) == (datasets != {"digits"}), target
+def test_the_laptop_profile_does_not_wait_for_ffcv(tmp_path: Path) -> None:
+    assert not installs_ffcv(tmp_path, "all")
 
 
 def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Path) -> None:

@@ -109,7 +109,7 @@ def test_only_the_precision_tf32_allows_tf32(name: Precision, rounds: bool) -> N
 
 def test_a_gpu_without_bfloat16_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _device: (7, 0))
-    with raises_naming(ConfigError, "bfloat16", "PRECISION=float16"):
+    with raises_naming(ConfigError, "bfloat16", "HARNESS_PRECISION=float16"):
         prepare_device("bfloat16", torch.device("cuda", 0))
 
 

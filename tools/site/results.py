@@ -35,8 +35,8 @@ difference of a point or two may be noise, and top-5 accuracy means little with 
 have 50 test images, so one image is worth two points.
 
 ```
-make report FROM={RESULTS}    # rebuilds these tables and figures in tables/built/, without training
-make paper FROM={RESULTS}     # rebuilds the PDF
+make report ARGS='--from {RESULTS}'    # rebuilds these tables and figures in tables/built/, without training
+make paper ARGS='--from {RESULTS}'     # rebuilds the PDF
 make all && .venv/bin/harness run findings 5b --seeds 3    # repeats the runs, in 1.5 to 4 hours
 ```
 """

@@ -1,4 +1,4 @@
-"""Check that a sweep with random faults gives the same results as a sweep without faults (`make soak FAULT_SEEDS=0`).
+"""Check that a sweep with random faults gives the same results as a sweep without faults (`make soak ARGS=--seed=0`).
 
 With and without faults, the sweep executes the same six short runs of Table 5b. In the sweep with faults, a worker, the
 driver, the MLflow server and the PostgreSQL server that MLflow uses are killed. Further faults freeze a worker for a
