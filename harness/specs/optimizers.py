@@ -49,7 +49,7 @@ OPTIMIZERS = {
     ),
     "sgd": Algorithm(
         torch_class="torch.optim.SGD",
-        arguments=lambda spec: {"momentum": spec.momentum, "nesterov": spec.momentum > 0},
+        arguments=lambda spec: {"momentum": spec.momentum, "nesterov": spec.nesterov and spec.momentum > 0},
         scales_with_batch=True,
         family="sgd",
         has_trust=False,
@@ -87,9 +87,10 @@ class OptimizerSpec:
     """The pretraining optimizer.
 
     Attributes:
-        name: the algorithm. For `lars` and `sgd` (with Nesterov momentum), the learning rate is base_lr * batch_size
+        name: the algorithm. For `lars` and `sgd`, the learning rate is base_lr * batch_size
             / 256 times the schedule's factor. For `adam` and `adamw`, it is base_lr times the schedule's factor.
         momentum: the optimizer's momentum. For `adam` and `adamw`, this is beta_1, and beta_2 is 0.999.
+        nesterov: whether `sgd` uses Nesterov momentum, as BYOL's paper does, or plain momentum, as torch's default.
         trust_coefficient: the trust coefficient of LARS; None for other optimizers.
         clip_lr: whether LARS is clipped (LARC), as in solo-learn and Apex. The learning rate of a layer is then
             trust_coefficient * |w| / (|g| + weight_decay * |w|), but at most the scheduled learning rate.
@@ -109,6 +110,7 @@ class OptimizerSpec:
     weight_decay: NonNegative
     momentum: ShareBelowOne
     trust_coefficient: Positive | None
+    nesterov: bool = True
     clip_lr: bool = False
     predictor_lr_multiplier: NonNegative = 1.0
     projector_lr_multiplier: NonNegative = 1.0
@@ -124,6 +126,8 @@ class OptimizerSpec:
         optimizer = replace(self, no_decay=tuple(sorted(set(self.no_decay))))
         if not self.algorithm.has_trust:
             optimizer = replace(optimizer, trust_coefficient=None, clip_lr=False)
+        if self.name != "sgd" or not self.momentum:
+            optimizer = replace(optimizer, nesterov=True)
         if self.algorithm.undecayed == "nothing":
             optimizer = replace(optimizer, no_decay=(USUAL_EXCLUSIONS,))
         return optimizer

@@ -82,6 +82,7 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     "model.predictor": {"model.predictor": [48, 16]},
     "model.predictor_start": {"model.predictor_start": "identity", "model.predictor": [16]},
     "model.weights": WEIGHTS,
+    "optimizer.nesterov": {"optimizer.nesterov": False, "optimizer.name": "sgd", "optimizer.base_lr": 0.1},
     "model.calibrate_norms": {"model.calibrate_norms": False} | WEIGHTS,
     "model.arguments": {"model.arguments": {"drop_rate": 0.1}, "model.encoder": "timm/resnet10t"},
     "objective.name": {"objective.name": "align", "objective.cross_model": -1},

@@ -167,10 +167,11 @@ def test_adam_equals_its_paper() -> None:
         torch.testing.assert_close(p.detach().double(), w, rtol=1e-5, atol=1e-6)
 
 
-def test_sgd_equals_nesterovs_formula() -> None:
-    """Check that SGD computes m = 0.9 m + g and w = w - rate (g + 0.9 m), and decays weights but not biases."""
+@pytest.mark.parametrize("nesterov", [True, False])
+def test_sgd_equals_its_formula(nesterov: bool) -> None:
+    """Check m = 0.9 m + g, the step rate (g + 0.9 m) or else rate m, and that only weights are decayed."""
     parts = networks()
-    optimizer = optimizer_for(sgd(), *parts)
+    optimizer = optimizer_for(replace(sgd(), nesterov=nesterov), *parts)
     every = [p for module in parts for p in module.parameters()]
     expected = [(p.detach().double().clone(), torch.zeros_like(p, dtype=torch.float64)) for p in every]
     for _ in gradients(parts):
@@ -178,7 +179,7 @@ def test_sgd_equals_nesterovs_formula() -> None:
             w, m = expected[k]
             g = p.grad.double() + (0.1 * w if p.ndim > 1 else 0)
             m = 0.9 * m + g
-            expected[k] = (w - RATE * (g + 0.9 * m), m)
+            expected[k] = (w - RATE * (g + 0.9 * m if nesterov else m), m)
         for group in optimizer.param_groups:
             group["lr"] = RATE * group["multiplier"]
         optimizer.step()
