@@ -5,7 +5,7 @@ description: built-in digits at 16 px, a small network, two CPU cores
 machine: cpu
 seeds: 1   # so that a first table takes minutes; SEEDS=3 matches the paper
 untrained: true
-tuned_on: ["5a", "5b", "raft1"]   # docs/results/README.md
+tuned_on: ["5a", "5b", "raft1"]   # docs/results/tuning.md
 datasets: {imagenet: digits}
 synthetic_datasets: true   # for all other datasets
 image_size: 64   # for transfer: synthetic images are about 72 px wide, and their class-specific stripes would vanish at 16 px
@@ -46,7 +46,7 @@ pretrain:   # crops, flips, head sizes and weight decay were tuned for the digit
   # Table 14b uses the output widths from 512 to 16
   model.projector: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}, when: *toy}
   model.predictor: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}, when: *toy}
-  objective.tau_base: {horizon: 1.0}   # `horizon` and `travel` were tuned for BYOL and SimCLR together (docs/results/README.md)
+  objective.tau_base: {horizon: 1.0}   # `horizon` and `travel` were tuned for BYOL and SimCLR together (docs/results/tuning.md)
   optimizer.trust_coefficient: {travel: 0.15}
   optimizer.base_lr: {relative: 1.0}
   optimizer.weight_decay: {relative: 1.0e-4, when: *toy}
@@ -124,7 +124,7 @@ own:
     schedule.epochs: {value: 400}   # 400 epochs of 150 images are 468 steps
   simclr_r50_1000ep_places365:
     schedule.epochs: {value: 400}
-  finetune_semi: &few_labels   # 30 epochs would be only 10 to 51 steps; chosen for all methods together (docs/results/README.md)
+  finetune_semi: &few_labels   # 30 epochs would be only 10 to 51 steps; chosen for all methods together (docs/results/tuning.md)
     epochs: {value: [300], when: &few {data.train: [simclr-1, balanced-1, balanced-2, balanced-5]}}
     learning_rates: {value: [0.05, 0.2, 0.8], when: *few}
   finetune_imagenet: *few_labels

@@ -130,6 +130,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
                 found.append((trust, tau, decay, score, top1[simclr]))
         return found
 
+    page = (RESULTS / "tuning.md").read_text()
     trials = sorted(list_trials("evening-search"), key=lambda trial: trial[3] + trial[4], reverse=True)
     assert len(trials) == 8
     assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page

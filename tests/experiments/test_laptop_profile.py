@@ -24,7 +24,7 @@ def test_the_keys_are_those_of_the_published_runs() -> None:
 
 @pytest.mark.parametrize("table", ["2a", "2b", "fractions"])
 def test_fine_tuning_on_few_digits_trains_for_at_least_100_steps(table: str) -> None:
-    """Shorter runs compare how fast the encoders adapt, not how well (docs/results/README.md)."""
+    """Shorter runs compare how fast the encoders adapt, not how well (docs/results/tuning.md)."""
     cell_seeds = expand_table(table, "laptop").cell_seeds
     assert min(candidate.updates for one in cell_seeds for candidate in one.candidates) >= 100
 

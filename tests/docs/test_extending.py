@@ -1,4 +1,4 @@
-"""Add the evaluation and the dataset of CONTRIBUTING.md to a copy of the package, and follow them to a table."""
+"""Add the evaluation and the dataset of docs/extending.md to a copy of the package, and follow them to a table."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NEW_FILE = re.compile(r"^```\w+\n# ((?:harness|experiments)/\S+)\n(.*?)^```", re
 
 @pytest.mark.timeout(900)
 def test_new_files_alone_give_a_table_and_mark_no_result(tmp_path: Path) -> None:
-    guide = (CHECKOUT / "CONTRIBUTING.md").read_text()
+    guide = (CHECKOUT / "docs" / "extending.md").read_text()
     checkout = Checkout(tmp_path)
     earlier = ("run", "byol_r50_300ep", "--set", "schedule.epochs=2", "--evaluate", "none", "--seeds", "1", "--debug")
     ended = checkout.harness(*earlier, CUDA_VISIBLE_DEVICES="")
