@@ -88,10 +88,10 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("clone", "without_ray", "without_mlflow")
-def test_the_readme_puts_deepminds_checkpoint_beside_the_papers_flowers_result(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_guide_puts_deepminds_checkpoint_beside_the_papers_flowers_result(monkeypatch: pytest.MonkeyPatch) -> None:
     """A tiny network in DeepMind's format and generated images take the place of the two downloads."""
-    blocks = BLOCK.findall((CHECKOUT / "README.md").read_text())
-    (block,) = (block for _, block in blocks if "flowers" in block)
+    blocks = BLOCK.findall((DOCS / "encoders.md").read_text())
+    (block,) = (block for _, block in blocks if "flowers" in block and "curl" in block)
     download, prepare, run = map(split_command, block.splitlines())
     shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", Path(download[-1]).name)
     write_synthetic(Path("downloads"), shrink_dataset(monkeypatch, "flowers"))
@@ -101,7 +101,7 @@ def test_the_readme_puts_deepminds_checkpoint_beside_the_papers_flowers_result(m
     (details,) = Path("tables/built/imagenet").glob("supporting/*.details.csv")
     numbers = pd.read_csv(details).set_index("cell")
     assert list(numbers["ours"].dropna().index) == ["linear_custom.pretrain_res50x1_flowers"]
-    assert mentions((CHECKOUT / "README.md").read_text(), numbers["paper"]["linear_byol_flowers"])
+    assert mentions((DOCS / "encoders.md").read_text(), numbers["paper"]["linear_byol_flowers"])
 
 
 def test_all_commands_have_only_options_that_exist() -> None:

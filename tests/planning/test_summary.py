@@ -31,7 +31,9 @@ def read_values(study: Study) -> dict[str, str]:
 
 
 def test_the_readmes_dry_runs_have_at_most_12_lines_and_no_keys(capsys: pytest.CaptureFixture[str]) -> None:
-    commands = re.findall(r"^harness (sweep .+)", (CHECKOUT / "README.md").read_text(), re.MULTILINE)
+    readme = (CHECKOUT / "README.md").read_text()
+    Path("my_loss.py").write_text(readme.partition("# my_loss.py\n")[2].partition("```")[0])
+    commands = re.findall(r"^harness (sweep .+)", readme, re.MULTILINE)
     assert commands
     for command in commands:
         assert main([*shlex.split(command, comments=True), "--dry-run"]) == 0
