@@ -1,0 +1,1 @@
+"""Compare accuracy and CPU time with lightly on its own recipe; compare.py has the protocol."""
