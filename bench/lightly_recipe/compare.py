@@ -16,7 +16,6 @@ from __future__ import annotations
 import argparse
 import io
 import os
-import resource
 import subprocess
 import sys
 import tempfile
@@ -25,6 +24,7 @@ from pathlib import Path
 
 import numpy as np
 import pandas as pd
+import psutil
 import torch
 from lightly.transforms.utils import IMAGENET_NORMALIZE
 from lightly.utils.benchmarking import knn_predict
@@ -34,8 +34,10 @@ from torch.nn import functional as F
 
 import harness
 from bench.lightly_recipe.resnet9 import build_encoder
+from harness.planning.site import read_site
 
 RECIPE = Path(__file__).with_name("byol.yaml")
+SNAPSHOTS = "*/attempt-*/snapshots/epoch-*.safetensors"
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "HARNESS_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
 Split = tuple[Tensor, Tensor]  # normalised images, and labels
 Epoch = tuple[nn.Module, dict[str, float]]  # the encoder after an epoch, and the CPU times until then
@@ -73,25 +75,30 @@ def train_with_lightly(parquet: Path, seed: int, epochs: int) -> list[Epoch]:
 
 
 def train_with_harness(seed: int, epochs: int) -> list[Epoch]:
-    """Train in HARNESS_HOME, which must not have this run yet. An epoch's time is read from its snapshot's date."""
-    name = f"lightly-recipe-{epochs}-{seed}"
-    options = [f"--first-seed={seed}", "--seeds=1", f"--name={name}", "--snapshot-every=1", "--evaluate=none"]
+    """Train in HARNESS_HOME, which must not have this run yet. The CPU time is read whenever a snapshot appears."""
+    options = [f"--first-seed={seed}", "--seeds=1", "--snapshot-every=1", "--evaluate=none", "--debug"]
     command = [sys.executable, "-m", "harness", "run", str(RECIPE), "--set", f"epochs={epochs}", "--profile=imagenet"]
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    started = time.time()
-    subprocess.run([*command, *options, "--debug"], env=os.environ | ONE_THREAD, check=True)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-    cpu_share = cpu_s / (time.time() - started)
+    runs = read_site().runs.path
+    earlier = set(runs.glob(SNAPSHOTS))
+    cpu_s: dict[Path, float] = {}
+    with psutil.Popen([*command, *options], env=os.environ | ONE_THREAD) as process:
+        while True:
+            has_ended = process.status() == psutil.STATUS_ZOMBIE
+            total_s = sum(process.cpu_times()[:4])  # user and system time, with that of finished subprocesses
+            for snapshot in set(runs.glob(SNAPSHOTS)) - earlier:
+                cpu_s.setdefault(snapshot, total_s)
+            if has_ended:
+                break
+            time.sleep(0.5)
+    if process.returncode:
+        sys.exit(process.returncode)
 
-    study = harness.Study(name).resolved
-    (key,) = {one.encoder_key for one in study.table_specs[0].cell_seeds if one.pretraining}
-    snapshots = study.site.runs.attempt_folder(key) / "snapshots"
+    (key,) = {snapshot.relative_to(runs).parts[0] for snapshot in cpu_s}
+    times = {snapshot.stem: seconds for snapshot, seconds in cpu_s.items()}
     trained = []
     for epoch in range(1, epochs):
-        saved = (snapshots / f"epoch-{epoch}.safetensors").stat().st_mtime
-        trained.append((harness.load_encoder(f"{key}@{epoch}"), {"cpu_s": cpu_share * (saved - started)}))
-    return [*trained, (harness.load_encoder(key), {"cpu_s": cpu_s})]
+        trained.append((harness.load_encoder(f"{key}@{epoch}"), {"cpu_s": times[f"epoch-{epoch}"]}))
+    return [*trained, (harness.load_encoder(key), {"cpu_s": total_s})]
 
 
 def main() -> None:
