@@ -34,6 +34,7 @@ from torch.nn import functional as F
 
 import harness
 from bench.lightly_recipe.resnet9 import build_encoder
+from bench.lightly_recipe.train import BATCH_SIZE
 from harness.planning.site import read_site
 
 RECIPE = Path(__file__).with_name("byol.yaml")
@@ -94,11 +95,16 @@ def train_with_harness(seed: int, epochs: int) -> list[Epoch]:
         sys.exit(process.returncode)
 
     (key,) = {snapshot.relative_to(runs).parts[0] for snapshot in cpu_s}
-    times = {snapshot.stem: seconds for snapshot, seconds in cpu_s.items()}
-    trained = []
-    for epoch in range(1, epochs):
-        trained.append((harness.load_encoder(f"{key}@{epoch}"), {"cpu_s": times[f"epoch-{epoch}"]}))
-    return [*trained, (harness.load_encoder(key), {"cpu_s": total_s})]
+    times = {snapshot.stem: {"cpu_s": seconds} for snapshot, seconds in cpu_s.items()}
+    trained = [(harness.load_encoder(f"{key}@{epoch}"), times[f"epoch-{epoch}"]) for epoch in range(1, epochs)]
+    return [*trained, (harness.load_encoder(key), {"cpu_s": total_s, "augmentation_s": total_s * loader_share(key)})]
+
+
+def loader_share(key: str) -> float:
+    """Return the part of a step that the harness spends on loading and augmenting, as a median over its log."""
+    logged = pd.DataFrame(point.metrics for point in read_site().runs.metric_log(key).read())
+    step_ms = 1000 * BATCH_SIZE / logged["pretrain.images_per_s"]
+    return float((logged["pretrain.stalled_ms"] / step_ms).median())
 
 
 def main() -> None:
