@@ -55,7 +55,8 @@ unexport PYTHONDONTWRITEBYTECODE
 ##@ Get started
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z0-9% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "List all tables, figures and profiles: .venv/bin/harness list"
+	@echo; echo "Start with: make table5b. Sweeps and your own methods: .venv/bin/harness sweep --help"
+	@echo "List all tables, figures and profiles: .venv/bin/harness list"
 	@echo "Variables: $(EXPERIMENT_VARIABLES)"
 	@echo "On SLURM: $(SLURM_VARIABLES)"
 
