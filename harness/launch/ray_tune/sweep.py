@@ -156,12 +156,14 @@ def _fail_uncompiled_runs(errors: dict[str, str], queue: RunQueue, resources: di
     """Fail the runs that compile the same code as a run in `errors`, whose check has failed."""
     compiled = [key for key in queue.left if resources[key].compiles is None]
     for keys in group_by_compiled_code(compiled, queue.plan.specs):
-        for error in (errors[key] for key in keys if key in errors):
-            say(f"leaving out {pluralize(len(keys), 'run')}: {error}")
-            for key in keys:
-                if key in queue.left:  # it may have been skipped with another run
-                    queue.errors[key] = error
-                    queue.end(queue.left[key], "failed")
+        error = next((errors[key] for key in keys if key in errors), None)
+        if error is None:
+            continue
+        say(f"leaving out {pluralize(len(keys), 'run')}: {error}")
+        for key in keys:
+            if key in queue.left:  # it may have been skipped with another run
+                queue.errors[key] = error
+                queue.end(queue.left[key], "failed")
 
 
 def _explain_lack_of_room(plan: Plan, site: Site, nodes: list[Node]) -> str | None:
