@@ -76,7 +76,7 @@ class DeclaredCluster:
         monkeypatch.setattr(ray.train.torch, "TorchTrainer", self._build_trainer)
         monkeypatch.setattr(ray.train.torch, "get_device", lambda: self._device)
         monkeypatch.setattr(ray, "remote", self._build_task)
-        monkeypatch.setattr(ray, "wait", lambda answers: (answers, []))
+        monkeypatch.setattr(ray, "wait", lambda answers: (answers[:1], answers[1:]))
         monkeypatch.setattr(ray, "get", lambda task: task.result())
         monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
@@ -136,7 +136,7 @@ def _site(outside_checkout: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setenv("HARNESS_DATA", str(data))
 
 
-def start_study(batch: int, debug: bool = False, epochs: int = 40) -> None:
+def start_study(batch: int, debug: bool = False, epochs: int = 40, cells: tuple[str, ...] = ("byol",)) -> None:
     """Start BYOL and its linear probe with the paper's encoder and image size, on the digits."""
     settings = {
         "model.encoder": "resnet50",
@@ -149,7 +149,7 @@ def start_study(batch: int, debug: bool = False, epochs: int = 40) -> None:
         "evaluate.batch_size": 32,
     }
     with pytest.raises(StudyEnded):
-        Study("5b", cell="byol", seeds=1, set=settings, say=lambda _: None).run(debug=debug)
+        Study("5b", cell=list(cells), seeds=1, set=settings, say=lambda _: None).run(debug=debug)
 
 
 def describe_node(gpus: int, memory_gb: float) -> dict[str, float]:
@@ -208,6 +208,19 @@ def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest
         assert worker.device == "cuda:0"
         assert worker.threads == 5
         assert worker.compiles is True
+
+
+def test_a_failed_check_leaves_out_only_the_long_runs_of_its_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail_for_simclr(key: str, context: RunContext) -> None:
+        spec = read_spec(context.runs_folder, key, RunSpec)
+        if isinstance(spec, PretrainSpec) and not spec.objective.predictor:
+            raise ConfigError("the compiled code cannot be checked")
+
+    cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
+    monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", fail_for_simclr)
+    monkeypatch.setattr("harness.launch.ray_tune.trial.compiler_warning", lambda _: None)
+    start_study(IMAGES_PER_GPU, epochs=200_000, cells=("byol", "simclr"))
+    assert [run.spec.objective.predictor for run in cluster.runs if run.spec.is_pretraining] == [True]
 
 
 def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
