@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 from pathlib import Path
 
@@ -122,3 +123,14 @@ def test_a_node_with_smaller_gpus_is_named(monkeypatch: pytest.MonkeyPatch) -> N
     warning = ray_cluster.describe_small_gpus(nodes | {"desktop": {"GPU": 2.0, GPU_MEMORY_KEY: 24.0}})
     assert mentions(warning, "desktop", 24, 80)
     assert not any(mentions(warning, node) for node in nodes)
+
+
+@pytest.mark.ray
+def test_a_node_is_found_whose_workers_cannot_import_ffcv() -> None:
+    def hide_ffcv() -> None:
+        sys.modules["ffcv"] = None
+
+    options = {"include_dashboard": False, "runtime_env": {"worker_process_setup_hook": hide_ffcv}}
+    with ray_cluster.ray.init(address="local", num_cpus=1, **options):
+        nodes = list(ray_cluster.list_nodes())
+        assert ray_cluster.find_nodes_without_ffcv(nodes) == nodes != []
