@@ -9,14 +9,14 @@ import signal
 import subprocess
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from functools import cache
+from functools import partial
 from pathlib import Path
 
 from harness.core.driver_shutdown import STOP_SIGNALS
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
 from harness.core.paths import project_root
-from harness.core.text import print_notice
+from harness.core.text import print_notice, unique_notices
 from harness.launch.slurm.submit import JOB_SCRIPT, name_program, put_harness_on_path
 from harness.planning.site import read_site
 
@@ -55,8 +55,8 @@ def attach_to_job(words: Sequence[str]) -> int | None:
         raise ConfigError(f"SLURM job {job} has several nodes, but srun was not found", remedy)
     with ExitStack() as stack:
         lock = Path(os.environ.get("SLURM_SUBMIT_DIR", ""), f"slurm-{job}.lock")
-        wait = cache(lambda: print_notice(f"waiting for another command, which uses all nodes of job {job}"))
-        with suppress(OSError):  # the folder may be read-only, and most jobs run one command at a time
+        wait = partial(print_notice, f"waiting for another command, which uses all nodes of job {job}")
+        with unique_notices(), suppress(OSError):  # the folder may be read-only, and most jobs run only one command
             stack.enter_context(hold_lease(lock, wait))
         attach = ["bash", str(project_root() / JOB_SCRIPT), "--attach", "harness", *words]
         script = stack.enter_context(subprocess.Popen(attach, env=put_harness_on_path(os.environ)))
