@@ -123,6 +123,10 @@ class RunQueue:
         """Mark a run as failed, also in its record, because a crashed worker cannot do so."""
         with suppress(OSError, RecordError):  # the command still reports the failure
             end_idle_run(self.runs, run.key, "failed", error)
+        self.leave_out(run, error)
+
+    def leave_out(self, run: PlannedRun, error: str) -> None:
+        """Count a run as failed in this command, but leave its record as it is, because another job may succeed."""
         self.errors[run.key] = error
         self.end(run, "failed")
 

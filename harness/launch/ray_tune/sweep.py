@@ -145,8 +145,7 @@ def _drop_runs_without_room(queue: RunQueue, site: Site, nodes: list[Node]) -> P
         return plan
     for run in plan.missing:
         if run.key in queue.left and (problem := _explain_lack_of_room(replace(plan, runs=(run,)), site, nodes)):
-            queue.errors[run.key] = f"without the faulty nodes, {problem}"
-            queue.end(run, "failed")  # its record stays as it is, because another job may have room
+            queue.leave_out(run, f"without the faulty nodes, {problem}")
     if not queue.left:
         return plan
     return replace(plan, runs=tuple(run for run in plan.runs if run.key not in queue.ended))
@@ -162,8 +161,7 @@ def _fail_uncompiled_runs(errors: dict[str, str], queue: RunQueue, resources: di
         say(f"leaving out {pluralize(len(keys), 'run')}: {error}")
         for key in keys:
             if key in queue.left:  # it may have been skipped with another run
-                queue.errors[key] = error
-                queue.end(queue.left[key], "failed")
+                queue.leave_out(queue.left[key], error)
 
 
 def _explain_lack_of_room(plan: Plan, site: Site, nodes: list[Node]) -> str | None:
