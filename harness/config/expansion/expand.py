@@ -93,15 +93,13 @@ def expand_experiment(
     )
 
 
-def expand_table(
-    table: str, profile: str, seeds: int | None = None, cell: str | None = None, also: Collection[int] = ()
-) -> TableSpec:
+def expand_table(table: str, profile: str, seeds: int | None = None, cell: str | None = None) -> TableSpec:
     """Look up a built-in table or a saved experiment by name, and return its runs."""
     experiment = find_experiment(table)
     experiment = replace(experiment, precision=choose_precision(experiment.precision))
     if seeds is not None:
         experiment = experiment.with_seed_count(seeds)
-    return expand_experiment(experiment, profile, cell, also)
+    return expand_experiment(experiment, profile, cell)
 
 
 def declared_cell_ids(table: str) -> tuple[str, ...]:
