@@ -96,7 +96,7 @@ def _describe_dropped_crops(table_spec: TableSpec) -> Iterator[str]:
         if not (isinstance(preset, str) and any(name.startswith(FURTHER_VIEWS) for name in read_views(preset))):
             continue
         if len(spec.data.views.with_sizes(spec.data.image_size)) == 2:
-            chosen = Path(str(cell.find_value(VIEWS))).name
+            chosen = Path(str(cell.overrides[VIEWS].value)).name
             yield f"Warning: with augmentations={chosen}, {cell.method.name} trains without its local crops."
 
 

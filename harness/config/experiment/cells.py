@@ -99,11 +99,6 @@ class DeclaredCell:
         """Return the id of the cell with the same encoder and the table's first evaluation."""
         return self.repeats or self.name
 
-    def find_value(self, setting: str) -> Any:
-        """Return the value that the experiment or the cell gives a setting; None if neither does."""
-        stated = self.overrides.get(setting) or self.changes.get(setting)
-        return None if stated is None else stated.value
-
 
 def is_before_training(cell: object) -> bool:
     """Return whether a cell id is `untrained`, or another evaluation of it such as `untrained.knn`."""
