@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.experiment.cells import DeclaredCell
-from harness.config.experiment.definition import DEFAULT_RECIPE, Experiment, find_recipe, is_method_file, is_recipe
+from harness.config.experiment.definition import DEFAULT_RECIPE, Experiment, find_recipe, is_method_file
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import FILE_TITLES, METHOD_TITLES
 from harness.config.find_files import is_file_name, short_name
@@ -113,7 +113,7 @@ def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> 
         row = _CustomRow(reference, title)
         if is_method_file(reference):
             row = _describe_method_row(row, fixed)
-        elif is_recipe(reference):
+        elif reference not in BUILT_IN_METHODS:  # it names a single recipe
             row = _describe_recipe_row(row, fixed, experiment)
         method_rows.append(row)
     encoder_rows = []

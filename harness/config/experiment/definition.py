@@ -543,11 +543,6 @@ def is_method_file(reference: str) -> bool:
     return reference.endswith(".py")
 
 
-def is_recipe(method: str) -> bool:
-    """Return whether an entry of `methods` names a single recipe, and neither a built-in method nor a Python file."""
-    return method not in BUILT_IN_METHODS and not is_method_file(method)
-
-
 def find_recipe(method: str, like: str) -> str:
     """Return the recipe of a built-in method that corresponds to `like`. Return any other method unchanged."""
     if method not in BUILT_IN_METHODS:
