@@ -112,12 +112,9 @@ class Scope:
 
     @cached_property
     def all_kinds(self) -> list[str]:
-        named = [*self.kinds, *(values.get("kind") for values in self._evaluations)]
+        evaluations = [_read_values("evaluations", name, where) for name, where in self.evaluations.items()]
+        named = [*self.kinds, *(values.get("kind") for values in evaluations)]
         return [kind for kind in find_kinds() if kind in named]
-
-    @cached_property
-    def _evaluations(self) -> list[dict[str, Any]]:
-        return [_read_values("evaluations", name, where) for name, where in self.evaluations.items()]
 
     def has_value(self, setting: str, value: str) -> bool:
         """Return whether a setting has this value in any of the pretraining runs."""
