@@ -56,8 +56,9 @@ from harness.tracking.records import Record, RecordError
 from harness.tracking.results import Results
 
 
-def plan_execution(resolved: ResolvedStudy, site: Site, say: Say) -> Plan:
+def plan_execution(resolved: ResolvedStudy, say: Say) -> Plan:
     """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
+    site = resolved.site
     requested = [add_paper_names(table_spec) for table_spec in resolved.requested]
     plan = plan_runs(requested, resolved.profile, site)
     local = _find_other_machine(plan, site)
@@ -75,8 +76,9 @@ def plan_execution(resolved: ResolvedStudy, site: Site, say: Say) -> Plan:
     return plan_runs(affordable, resolved.profile, site)
 
 
-def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *, debug: bool) -> list[str]:
+def execute_missing(plan: Plan, resolved: ResolvedStudy, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and launch the missing runs; return a message for each run that has not finished."""
+    site = resolved.site
     profile = resolved.profile
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
@@ -98,7 +100,7 @@ def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *
     if len(ready.missing) < len(plan.missing):
         _announce(ready, site, say)
     suggest_bfloat16(ready, site, say)
-    rewrite = partial(_rewrite_tables, resolved, site, say, _find_tables_with_a_seed(plan))
+    rewrite = partial(_rewrite_tables, resolved, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray
     outcome = execute(ready, site, say, rewrite)
     done = [run for run in ready.missing if outcome.statuses.get(run.key) == "done"]
@@ -112,7 +114,7 @@ def execute_missing(plan: Plan, resolved: ResolvedStudy, site: Site, say: Say, *
         print_notice(line)
     if rescued:  # this job has skipped the runs that depend on them, and the other job may have ended
         say(f"another command has finished runs that had failed here: {name_runs(rescued)}")
-        return execute_missing(plan_runs(plan.table_specs, profile, site), resolved, site, say, debug=debug)
+        return execute_missing(plan_runs(plan.table_specs, profile, site), resolved, say, debug=debug)
     if not failures:
         failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
     return problems + failures
@@ -149,9 +151,9 @@ def _find_tables_with_a_seed(plan: Plan) -> set[str]:
     return tables
 
 
-def _rewrite_tables(resolved: ResolvedStudy, site: Site, say: Say, with_a_seed: set[str]) -> None:
+def _rewrite_tables(resolved: ResolvedStudy, say: Say, with_a_seed: set[str]) -> None:
     """Write the tables from the results so far, and announce when a table's first seed is complete."""
-    tables = build_tables(resolved, Results(site.runs), PreparedDatasets())
+    tables = build_tables(resolved, resolved.read_results(), PreparedDatasets())
     folders = find_folders(resolved)
     for name in resolved.tables:
         table = tables[name]

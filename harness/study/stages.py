@@ -125,7 +125,7 @@ def _plan_and_validate(resolved: ResolvedStudy, say: Say) -> Plan:
     check_home_writable(resolved.site.home)
     refuse_busy_names(resolved)
     refuse_useless_snapshots(resolved.table_specs)
-    plan = plan_execution(resolved, resolved.site, say)
+    plan = plan_execution(resolved, say)
     refuse_unusable_sources(plan.missing, resolved.site)
     layouts = resolved.layouts  # validates the layouts before the first run
     if any(resolved.experiments[name].is_packaged for name in layouts):  # saving checks the other folders
@@ -137,7 +137,7 @@ def _execute(resolved: ResolvedStudy, plan: Plan, say: Say, debug: bool) -> list
     """Launch the missing runs, and return a message for each run that has not finished."""
     for table_spec in plan.table_specs:
         add_to_index(resolved.site.home, table_spec)
-    return execute_missing(plan, resolved, resolved.site, say, debug=debug)
+    return execute_missing(plan, resolved, say, debug=debug)
 
 
 def _test_best_trials(resolved: ResolvedStudy, say: Say, debug: bool) -> list[str]:
@@ -151,7 +151,7 @@ def _test_best_trials(resolved: ResolvedStudy, say: Say, debug: bool) -> list[st
             say(describe_winners(final))
     if not resolved.unfinished_searches:  # the final tables were in the first plan
         return []
-    return _execute(derived, plan_execution(derived, derived.site, say), say, debug)
+    return _execute(derived, plan_execution(derived, say), say, debug)
 
 
 def _list_reportable(plan: Plan) -> list[TableSpec]:
