@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness.commands.arguments import positive_int
+from harness.commands.output import print_lines
 from harness.core.errors import ConfigError
 from harness.core.text import mask_address, mask_secrets, pluralize, print_line, print_notice
 from harness.planning.site import Site, read_site
@@ -77,8 +78,7 @@ def ui(port: int) -> int:
     width = max(map(len, pages), default=0)
     lines = [f"{name:<{width}}  {address}/{page}" for name, page in sorted(pages.items())]
     if is_server:
-        for line in (*lines, f"MLflow is at {address}"):
-            print_line(line)
+        print_lines([*lines, f"MLflow is at {address}"])
     else:
         _serve(site, port, [*lines, f"MLflow is at {address} until Ctrl-C"])
     return 0
@@ -117,8 +117,7 @@ def _serve(site: Site, port: int, ready: list[str]) -> None:
             while server.poll() is None and not _is_listening(port):
                 time.sleep(0.1)
             if server.poll() is None:
-                for line in ready:
-                    print_line(line)
+                print_lines(ready)
                 print_line(f"sign in as {USER_NAME} with the password {password}")
             server.wait()
         except KeyboardInterrupt:
