@@ -67,8 +67,6 @@ class Report:
 
     def add_files(self, what: str, paths: Sequence[Path]) -> None:
         """Add files and a line that lists them. Files with the same stem are abbreviated as `table5b.{csv,md}`."""
-        if not paths:
-            return
         root = output_root()
         endings: dict[str, list[str]] = {}
         for path in paths:
