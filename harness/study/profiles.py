@@ -61,12 +61,12 @@ def _list_profiles_of(addresses: Iterable[str]) -> dict[str, str]:
 
 def mention_other_profiles(table_specs: Iterable[TableSpec], site: Site) -> None:
     """Say which of the papers' tables also have runs with another profile."""
-    names_by_profile: dict[str, dict[str, None]] = {}
+    names_by_profile: dict[str, list[str]] = {}
     for table_spec in table_specs:
         name = table_spec.name
         if table_spec.experiment.is_packaged:
             for profile in list_profiles_with_runs(site.home, site.runs, name, besides=table_spec.profile):
-                names_by_profile.setdefault(profile, {})[name] = None
+                names_by_profile.setdefault(profile, []).append(name)
     for profile, names in names_by_profile.items():
         listed = join_words(names) if len(names) <= _MOST_NAMES else f"{len(names)} of these tables"
         print_notice(f"there are also runs of {listed} with the {profile} profile; --profile {profile} shows them")

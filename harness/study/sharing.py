@@ -123,7 +123,7 @@ class Definition:
 def pack_definitions(names: Iterable[str]) -> dict[str, str]:
     """Return the JSON definition of each saved experiment in `names`, by name."""
     definitions = {}
-    for name in dict.fromkeys(names):
+    for name in names:
         try:
             if saved := read_saved(name):
                 definitions[name] = _pack_definition(saved)
