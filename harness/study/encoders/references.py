@@ -289,12 +289,11 @@ def locate_weights(key: str, runs: RunsFolder) -> tuple[str, int]:
     return locate_weights(subject, runs) if subject else (key, 0)
 
 
-def name_cell(sweep: str, profile: str) -> str:
+def name_cell(address: str, profile: str) -> str:
     """Return the address of the only encoder that an experiment trains, and any other address unchanged."""
-    name = complete_name(sweep)
-    if not name:
-        return sweep
-    sweep = name
+    sweep = complete_name(address)
+    if not sweep:
+        return address
     table_spec = expand_experiment(recall_experiment(sweep, profile), profile)
     cell_seeds = [one for one in table_spec.cell_seeds if not is_before_training(one.cell)]
     trained = [one for one in cell_seeds if one.pretraining]
