@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
 from harness.core.errors import PORTING_ADVICE, ConfigError
@@ -61,7 +61,6 @@ def expand_shorthands(words: Sequence[str], own: Mapping[str, bool]) -> tuple[li
         own: the command's own options, and whether each takes a value.
 
     """
-    own_options = list(own)
     flags = [option for option, takes_value in own.items() if not takes_value]
     targets: list[str] = []
     options = []
@@ -83,7 +82,7 @@ def expand_shorthands(words: Sequence[str], own: Mapping[str, bool]) -> tuple[li
             _refuse_second_value(value, remaining[0])
         if option == "--config" and value:
             targets.append(value)
-        elif _is_own(option, own_options):
+        elif _is_own(option, own):
             options += _split_option(option, value) if _has_several(value) else [option + equals + value]
         elif value:
             shorthands[option.lstrip("-")] = f"{option} {value}"
@@ -143,7 +142,7 @@ def _refuse_second_value(value: str, number: str) -> NoReturn:
     )
 
 
-def _is_own(option: str, own_options: Sequence[str]) -> bool:
+def _is_own(option: str, own_options: Collection[str]) -> bool:
     """Return whether `option` is one of the command's options, allowing for abbreviations and typos."""
     is_abbreviation = any(own.startswith(option) for own in own_options)
     # `--count` is not a typo for `--account`, nor is `--evaluate.lr` a typo for `--evaluate`
