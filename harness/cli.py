@@ -108,7 +108,7 @@ def _describe_commands() -> str:
     for title, group in COMMAND_GROUPS.items():
         lines += ["", f"{title}:"]
         for name, command in group.items():
-            lines += [f"  {name:16}{command.summary}", f"{'':20}$ harness {name} {command.example}".rstrip()]
+            lines += [f"  {name:16}{command.summary}", f"{'':20}$ harness {name} {command.example}"]
     return "\n".join(lines[1:])
 
 
