@@ -180,7 +180,8 @@ def tabulate_with_settings(table_specs: Sequence[TableSpec], results: Results) -
     """
     import pandas as pd  # noqa: PLC0415  # slow to import
 
-    swept = _name_swept_columns(table_specs)
+    varied = [setting for one in table_specs for setting in one.experiment.varied]
+    swept = name_columns(varied, taken=[METHOD_COLUMN, "profile", *COLUMNS, *DIFFERENCE_COLUMNS])
     frames = []
     for table_spec in table_specs:
         settings = {cell: _list_settings(table_spec, cell, swept) for cell in table_spec.cell_settings}
@@ -197,10 +198,10 @@ def show_metric_names(frame: pd.DataFrame) -> pd.DataFrame:
     return frame.assign(metric=frame["metric"].map(shown_name))
 
 
-def _name_swept_columns(table_specs: Sequence[TableSpec]) -> dict[str, str]:
-    """Return the column of each swept setting: its short name or, if that would be ambiguous, its full name."""
-    short = {setting: shorten_name(setting) for one in table_specs for setting in one.experiment.varied}
-    uses = Counter([*short.values(), METHOD_COLUMN, "profile", *COLUMNS, *DIFFERENCE_COLUMNS])
+def name_columns(settings: Iterable[str], taken: Iterable[str]) -> dict[str, str]:
+    """Return the column of each setting: its short name or, if that would be ambiguous, its full name."""
+    short = {setting: shorten_name(setting) for setting in settings}
+    uses = Counter([*short.values(), *taken])
     return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
 
 

@@ -9,9 +9,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from harness.config.experiment.cells import is_before_training
-from harness.config.settings.names import shorten_name
 from harness.core.text import escape_controls
-from harness.reporting.frame import MARK_COLUMNS
+from harness.reporting.frame import MARK_COLUMNS, name_columns
 from harness.reporting.layouts.table_layout import NO_GROUP, TableLayout, cells_by_group
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
@@ -43,7 +42,7 @@ def render_csv(table: Table) -> str:
     last += ["baseline", "paired"] if table.shows_differences else []
     last += CELL_COLUMNS
     first = ["cell", "name", "group"] if layout.groups else ["cell", "name"]
-    labels = _name_labels(layout, taken=[*first, *last])
+    labels = name_columns(layout.columns, taken=[*first, *last])
     columns = list(dict.fromkeys([*first, *labels.values(), *(f"{one}_ours" for one in layout.settings), *last]))
 
     names = layout.cell_names()
@@ -79,13 +78,6 @@ def _name_metrics(layout: TableLayout) -> dict[str, str]:
     ambiguous |= {"cell", "name", "group", "baseline", "paired", *CELL_COLUMNS}  # custom metrics can have any name
     names = {metric: shown_name(metric) if name in ambiguous else name for metric, name in short.items()}
     return {metric: name.replace(".", "_") for metric, name in names.items()}
-
-
-def _name_labels(layout: TableLayout, taken: Sequence[str]) -> dict[str, str]:
-    """Return a column name for each label. A swept setting has its short name, unless that would be ambiguous."""
-    short = {label: shorten_name(label) if "." in label else label for label in layout.columns}
-    uses = Counter([*short.values(), *taken])
-    return {label: name if uses[name] == 1 else label for label, name in short.items()}
 
 
 def _list_numbers(table: Table, numbers: Sequence[CellNumber], metrics: dict[str, str]) -> Fields:
