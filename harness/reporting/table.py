@@ -155,11 +155,6 @@ class Table:
         return any(number.is_toy for number in self.numbers.values())
 
     @property
-    def profile_text(self) -> str:
-        """Return the profile's name, and mention float16 if it is used, because runs can diverge earlier in it."""
-        return f"{self.profile} in float16" if self.in_float16 else self.profile
-
-    @property
     def used_for_tuning(self) -> bool:
         """Return whether the profile was tuned on this table, which makes agreement with the paper less meaningful."""
         return self.layout.paper_table in (self.tuned_on or ())

@@ -14,7 +14,6 @@ from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 
-MISPRINTS_HEADING = "Inconsistencies within the paper"
 MEANINGS = {
     "collapsed": "The projections collapsed",
     "diverged": "Diverged (counted as chance level for accuracies, and excluded from other means)",
@@ -49,7 +48,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         "Missing results": list(_describe_missing(table)),
         "Comparison with the baseline": list(_describe_differences(table)),
         "Comparison with the paper": list(_describe_verdicts(table)),
-        MISPRINTS_HEADING: list(table.layout.doubts),
+        "Inconsistencies within the paper": list(table.layout.doubts),
     }
     return {heading: sentences for heading, sentences in sections.items() if sentences}
 
@@ -165,7 +164,8 @@ def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
 
 def _describe_setup(table: Table) -> Iterator[str]:
     layout = table.layout
-    yield f"Profile: {table.profile_text}."
+    precision = " in float16" if table.in_float16 else ""  # runs can diverge earlier in it
+    yield f"Profile: {table.profile}{precision}."
     if table.origin:
         yield describe_origin(table)
     if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
