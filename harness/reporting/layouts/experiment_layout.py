@@ -472,7 +472,8 @@ def _write_caption(table_spec: TableSpec) -> str:
     experiment = table_spec.experiment
     cell_seeds = [one for one in table_spec.cell_seeds if not is_before_training(one.cell)]
     pretrainings = [cell_seed.pretraining for cell_seed in cell_seeds if cell_seed.pretraining]
-    evaluations = _name_evaluations(cell_seeds)
+    titles = [one.evaluation_config.title if one.evaluation_config else "no evaluation" for one in cell_seeds]
+    evaluations = join_words(dict.fromkeys(titles))
     if pretrainings:
         setup = [_describe_encoders(table_spec, pretrainings), describe_training(pretrainings, cell_seeds), evaluations]
     else:
@@ -515,11 +516,6 @@ def _describe_topic(table_spec: TableSpec) -> str:
     if cells[0].imported or experiment.table:  # the name of a method keeps its spelling
         topic = topic[0].upper() + topic[1:]
     return topic
-
-
-def _name_evaluations(cell_seeds: Sequence[CellSeed]) -> str:
-    titles = [one.evaluation_config.title if one.evaluation_config else "no evaluation" for one in cell_seeds]
-    return join_words(dict.fromkeys(titles))
 
 
 def _describe_encoders(table_spec: TableSpec, pretrainings: Sequence[PretrainSpec]) -> str:
