@@ -162,15 +162,20 @@ class PlanSearcher(Searcher):
                 if reserved.issuperset(self._nodes):
                     break
             elif group := self._queue.take(run):
+                others = group[1:]
                 avoided = self._faulty | (self._nodes.keys() - nodes.keys())
-                placement = {"avoided_nodes": sorted(avoided), "one_node": self._has_own_node(resources, nodes)}
-                self._trials[trial_id] = _Trial(
-                    run, group[1:], resources, self._queue.find_checkpoint(run.key), avoided
-                )
+                launch = {
+                    "rivals": run.rivals,
+                    "resources": asdict(resources),
+                    "companions": [other.key for other in others],
+                    "avoided_nodes": sorted(avoided),
+                    "one_node": self._has_own_node(resources, nodes),
+                }
+                self._trials[trial_id] = _Trial(run, others, resources, self._queue.find_checkpoint(run.key), avoided)
                 self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
                 self._to_replay.pop(run.key, None)
-                self._to_replay |= {other.key: other for other in group[1:]}
-                return make_config(run, _describe_trial(self._trials[trial_id]) | placement)
+                self._to_replay |= {other.key: other for other in others}
+                return make_config(run, launch)
         return None
 
     def _list_trials(self) -> list[_Trial]:
@@ -358,14 +363,6 @@ class PlanSearcher(Searcher):
         for key in self._ranking.find_poor_trials(rivals):
             with suppress(OSError):  # at worst, the run trains for longer
                 self._setup.stop_file(key).touch()
-
-
-def _describe_trial(trial: _Trial) -> dict[str, Any]:
-    return {
-        "rivals": trial.run.rivals,
-        "resources": asdict(trial.resources),
-        "companions": [other.key for other in trial.others],
-    }
 
 
 class EarlyStopping(FIFOScheduler):
