@@ -59,13 +59,9 @@ class RunQueue:
             if run.key not in self.left:
                 self._end_dependents(run, run.status)
 
-    def list_taken(self) -> list[str]:
-        """Return the keys of the runs that this command is working on. Thread-safe."""
-        return list(self._taken)
-
     def list_running(self) -> list[str]:
         """Return the keys of the runs that this or another command is working on. Thread-safe."""
-        return [*self.list_taken(), *self._busy_until.copy()]
+        return [*self._taken.copy(), *self._busy_until.copy()]
 
     def list_ready(self) -> Iterator[PlannedRun]:
         """Yield the runs that can start now, in the order of the plan."""
