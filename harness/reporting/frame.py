@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
 from harness.config.expansion.table_spec import CellSeed, TableSpec
 from harness.config.experiment.labels import METHOD_COLUMN, spell_value
 from harness.config.find_files import is_file_name, short_name
-from harness.config.settings.names import shorten_name
+from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
 from harness.specs.datasets import dataset_facts
 from harness.specs.diagnosis import LAST_REPORTS
 from harness.specs.kinds import find_metric, get_metric
@@ -26,6 +27,7 @@ from harness.specs.metrics import (
     outdated_flag,
     trivial_flag,
 )
+from harness.specs.run_key import flatten_settings
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricPoint
 from harness.tracking.results import Results, list_scores
@@ -184,7 +186,7 @@ def tabulate_with_settings(table_specs: Sequence[TableSpec], results: Results) -
     swept = name_columns(varied, taken=[METHOD_COLUMN, "profile", *COLUMNS, *DIFFERENCE_COLUMNS])
     frames = []
     for table_spec in table_specs:
-        settings = {cell: _list_settings(table_spec, cell, swept) for cell in table_spec.cell_settings}
+        settings = {one.cell: _list_settings(table_spec, one, swept) for one in table_spec.cell_seeds}
         frame = tabulate_results(table_spec, results).assign(profile=table_spec.profile)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     frame = pd.concat(frames, ignore_index=True)
@@ -205,13 +207,15 @@ def name_columns(settings: Iterable[str], taken: Iterable[str]) -> dict[str, str
     return {setting: name if uses[name] == 1 else setting for setting, name in short.items()}
 
 
-def _list_settings(table_spec: TableSpec, cell: str, swept: Mapping[str, str]) -> dict[str, Any]:
-    """Return a cell's settings by their columns. Lists become tuples, which pandas can group."""
-    used = table_spec.cell_settings[cell]
-    declared = table_spec.declared[cell]
+def _list_settings(table_spec: TableSpec, cell_seed: CellSeed, swept: Mapping[str, str]) -> dict[str, Any]:
+    """Return a cell's settings by their columns, including defaults. Lists become tuples, which pandas can group."""
+    used = dict(flatten_settings(asdict(cell_seed.encoder)))
+    if cell_seed.evaluation_config:
+        used.update(flatten_settings(asdict(cell_seed.evaluation_config), EVALUATION_PREFIX))
+    declared = table_spec.declared[cell_seed.cell]
     settings = {name: value for name, value in used.items() if name not in ("seed", "run")}  # they differ by seed
     for setting, column in swept.items():
-        # prefer the swept value, because specs omit the names of views files, defaults and τ = 0
+        # prefer the swept value, because specs omit the names of views files, and τ = 0
         value = declared.combination.get(setting, used.get(setting))
         if isinstance(value, dict):  # pandas cannot group mappings
             value = spell_value(value)

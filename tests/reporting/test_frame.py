@@ -77,6 +77,13 @@ def test_swept_settings_come_first_under_their_short_names() -> None:
     assert cells.to_dict() == {(0, (8, 4)): 1, (0.9, (8, 4)): 1}, "τ = 0 is a value, and SimCLR has no τ"
 
 
+@pytest.mark.usefixtures("outside_checkout")
+def test_grouping_by_a_setting_keeps_the_runs_that_have_its_default() -> None:
+    frame = harness.results("byol", grid={"predictor_lr_multiplier": [1, 2]})
+    cells = frame.groupby(["optimizer.predictor_lr_multiplier", "optimizer.clip_lr"])["cell"].nunique()
+    assert cells.to_dict() == {(1, False): 1, (2, False): 1}
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("outside_checkout")
 @pytest.mark.parametrize(
