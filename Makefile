@@ -25,7 +25,7 @@ TIME =
 SBATCH =
 
 # An exported PROFILE is only a default, which the harness reads itself.
-OPTIONS = $(if $(filter PROFILE,$(GIVEN)),--profile $(PROFILE))
+OPTIONS = $(if $(and $(PROFILE),$(filter PROFILE,$(GIVEN))),--profile $(PROFILE))
 OPTIONS += $(if $(SEEDS),--seeds $(SEEDS))
 OPTIONS += $(if $(CELL),--cell '$(CELL)')
 OPTIONS += $(if $(GPU),--gpu $(GPU))
@@ -97,12 +97,13 @@ smoke-test-table% smoke-test-figure%: $(INSTALLED) ## try each type of run in a 
 
 # These targets are meant for GPUs, and tools/setup.sh reads PROFILE to choose the build of torch.
 accept accept-cifar10: export PROFILE = imagenet
+accept accept-cifar10: GIVEN += PROFILE
 
 accept-cifar10: .venv/ready ## train BYOL on CIFAR-10 on one GPU, and compare it with the published result
-	@$(HARNESS) run experiments/accept_cifar10.yaml --replace --profile imagenet $(OPTIONS)
+	@$(HARNESS) run experiments/accept_cifar10.yaml --replace $(OPTIONS)
 
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) run experiments/accept.yaml --replace --profile imagenet $(OPTIONS)
+	@$(HARNESS) run experiments/accept.yaml --replace $(OPTIONS)
 
 plan: $(INSTALLED) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS)
