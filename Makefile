@@ -9,7 +9,7 @@ ENVIRONMENT_VARIABLES = HARNESS_% RAY_% MLFLOW_% CUDA_% CLUSTER_%
 # A misspelt variable would otherwise be ignored.
 GIVEN = $(foreach name,$(.VARIABLES),$(if $(filter command,$(origin $(name))),$(name)))
 UNKNOWN := $(filter-out $(EXPERIMENT_VARIABLES) $(SLURM_VARIABLES) $(ENVIRONMENT_VARIABLES),$(GIVEN))
-$(if $(UNKNOWN),$(error unknown variable $(UNKNOWN); use $(EXPERIMENT_VARIABLES) or $(SLURM_VARIABLES), as in ARGS='--set epochs=10'))
+$(if $(UNKNOWN),$(error unknown variable $(UNKNOWN); use $(EXPERIMENT_VARIABLES) or $(SLURM_VARIABLES), as in ARGS='--set epochs=10'; environment variables go before make))
 
 # In the environment, names such as TIME mean something else, so only the command line may set them.
 GPU =
@@ -30,20 +30,20 @@ OPTIONS += $(if $(SEEDS),--seeds $(SEEDS))
 OPTIONS += $(if $(CELL),--cell '$(CELL)')
 OPTIONS += $(if $(GPU),--gpu $(GPU))
 OPTIONS += $(if $(GPUS),--gpus $(GPUS))
-OPTIONS += $(if $(filter-out 0,$(SUBMIT)),--submit)
+OPTIONS += $(if $(filter-out 0 no false,$(SUBMIT)),--submit)
 OPTIONS += $(if $(ACCOUNT),--account $(ACCOUNT))
 OPTIONS += $(if $(PARTITION),--partition $(PARTITION))
 OPTIONS += $(if $(NODES),--nodes $(NODES))
 OPTIONS += $(if $(GPUS_PER_NODE),--gpus-per-node $(GPUS_PER_NODE))
 OPTIONS += $(if $(JOBS),--jobs $(JOBS))
 OPTIONS += $(if $(TIME),--time $(TIME))
-OPTIONS += $(if $(SBATCH),--sbatch='$(SBATCH)')
+OPTIONS += $(if $(SBATCH),--sbatch="$$SBATCH")
 OPTIONS += $(ARGS)
 
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
 HARNESS = exec .venv/bin/harness
 # FFCV takes a minute to compile, and the laptop profile's few images load fast enough without it.
-INSTALLED = .venv/ready $(if $(filter-out laptop,$(PROFILE))$(filter-out 0,$(SUBMIT)),.venv/ffcv)
+INSTALLED = .venv/ready $(if $(filter-out laptop,$(PROFILE))$(filter-out 0 no false,$(SUBMIT)),.venv/ffcv)
 # Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -82,10 +82,10 @@ tables: $(INSTALLED) ## make Tables 1-22 of the BYOL paper, or a selection such 
 	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS)
 
 figures: $(INSTALLED) ## make all figures
-	@$(HARNESS) run figures $(OPTIONS)
+	@$(HARNESS) run $(or $(TABLES),figures) $(OPTIONS)
 
 all: $(INSTALLED) ## make every table and figure, including RAFT's, with the findings and the HTML page
-	@$(HARNESS) run all $(OPTIONS)
+	@$(HARNESS) run $(or $(TABLES),all) $(OPTIONS)
 
 ##@ Plan and test before a long sweep
 # Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
@@ -129,7 +129,7 @@ doctor: $(INSTALLED) ## check this machine or the cluster at RAY_ADDRESS, and su
 	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS)
 
 sync: .venv/ready ## send all records and metrics to MLflow
-	@$(HARNESS) mlflow sync
+	@$(HARNESS) mlflow sync $(ARGS)
 
 ui: .venv/ready ## show the runs in MLflow's web interface [ARGS='--port 5000']
 	@$(HARNESS) mlflow ui $(ARGS)
@@ -152,11 +152,11 @@ BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
 
 ##@ Test the code
 test: .venv/dev .venv/ffcv ## test the code that computes numbers and keys, and make a short table; takes minutes
-	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)"
+	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)" $(ARGS)
 
 # There are more workers than cores, because some tests wait for servers and clusters.
 test-rest: .venv/dev .venv/ffcv .venv/test_tools ## run the other tests: commands, a full-length table, faults, clusters, servers and browsers
-	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "(slow or server or browser) and not (soak or calibrate or cluster)" tests
+	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "(slow or server or browser) and not (soak or calibrate or cluster)" tests $(ARGS)
 
 test-all: test test-rest ## run both, as CI does
 
@@ -174,7 +174,7 @@ soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaus
 	@.venv/bin/python -m tests.support.stress.chaos $(ARGS)
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep] [CLUSTER_DEBIAN=bookworm]
-	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
+	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py $(ARGS)
 
 calibrate: .venv/dev .venv/ffcv ## recount the FLOPs and memory of networks and training steps, and compare them with the stored costs
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate tests
@@ -208,11 +208,11 @@ bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed wi
 	@.venv/bin/python bench/loader.py $(ARGS)
 
 bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU
-	@.venv/bin/python -W ignore -m bench.step --feed
+	@.venv/bin/python -W ignore -m bench.step --feed $(ARGS)
 	@.venv/bin/python -W ignore -m bench.step_host
 
 bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
-	@.venv/bin/python -m bench.frozen
+	@.venv/bin/python -m bench.frozen $(ARGS)
 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error

@@ -31,7 +31,7 @@ VARIABLES = {
     "GPUS_PER_NODE": ("7", "--gpus-per-node 7"),
     "JOBS": ("7", "--jobs 7"),
     "TIME": ("7:00", "--time 7:00"),
-    "SBATCH": ("--exclusive", "--sbatch --exclusive"),
+    "SBATCH": ("--exclusive", "--sbatch $SBATCH"),
 }
 
 
@@ -53,6 +53,18 @@ def test_a_variable_reaches_the_harness(variable: str) -> None:
     words = shlex.split(dry_run("tables", f"{variable}={value}").stdout)
     assert mentions(re.sub(r"(--[a-z-]+)=", r"\1 ", " ".join(words)), expected)
     parse_arguments(words[2:])
+
+
+def test_options_for_sbatch_keep_their_quotes() -> None:
+    options = """--constraint='a100|h100' --comment="two words\""""
+    command = ["make", "--silent", "--eval", r"show: ; @printf '%s\n' $(OPTIONS)", "show", f"SBATCH={options}"]
+    printed = subprocess.check_output(command, cwd=CHECKOUT, env={"PATH": os.defpath}, text=True)
+    assert printed == f"--sbatch={options}\n"
+
+
+@pytest.mark.parametrize("value", ["0", "no", "false"])
+def test_a_refusal_to_submit_does_not_submit(value: str) -> None:
+    assert shlex.split(dry_run("table5b", f"SUBMIT={value}").stdout)[2:] == ["run", "table5b"]
 
 
 def test_every_target_that_calls_the_harness_gives_it_a_valid_command() -> None:
@@ -82,6 +94,7 @@ def test_an_unknown_variable_is_refused() -> None:
 )
 def test_only_reports_and_make_all_go_beyond_the_byol_tables(goal: str, target: str) -> None:
     assert shlex.split(dry_run(goal).stdout)[-1] == target
+    assert shlex.split(dry_run(goal, "TABLES=5b").stdout)[-1] == "5b"
 
 
 def test_a_profile_is_passed_only_if_the_user_has_set_it() -> None:
