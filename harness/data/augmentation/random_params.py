@@ -101,11 +101,6 @@ class ViewParams:
     places: Floats
     style: ViewStyle = PAPER_STYLE
 
-    def select(self, rows: slice) -> ViewParams:
-        """Return the parameters of some images of the batch."""
-        arrays = {name: value[rows] for name, value in vars(self).items() if name != "style"}
-        return replace(self, **arrays)
-
 
 def draw_view_params(
     view: ViewSpec,
