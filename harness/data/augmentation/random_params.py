@@ -118,7 +118,7 @@ def draw_view_params(
     The image at position i of the batch has the number `index[i]` in the dataset, is used in epoch `epoch[i]`, and has
     `height` x `width` pixels.
     """
-    u = _draw_uniforms((seed, _VIEW_KEY), epoch, index, view_number, len(DrawIndex))
+    u = draw_batch_uniforms((seed, _VIEW_KEY), epoch, index, view_number, len(DrawIndex))
 
     def between(slot: DrawIndex, low: float, high: float) -> Floats:
         return low + (high - low) * u[:, slot]
@@ -126,7 +126,7 @@ def draw_view_params(
     brightness = between(DrawIndex.BRIGHTNESS, -view.brightness, view.brightness)
     if style.is_torchvision:
         brightness = 1 + brightness
-        tries = _draw_uniforms((seed, _CROP_TRIES_KEY), epoch, index, view_number, 2 * CROP_TRIES)
+        tries = draw_batch_uniforms((seed, _CROP_TRIES_KEY), epoch, index, view_number, 2 * CROP_TRIES)
         top, left, crop_height, crop_width = _draw_fitting_boxes(view.crop_scale, u, tries, height, width)
     else:
         top, left, crop_height, crop_width = _draw_boxes(view.crop_scale, u, height, width)
@@ -211,7 +211,9 @@ def crop_only_params(top: Integers, left: Integers, height: Integers, width: Int
     )
 
 
-def _draw_uniforms(key: tuple[int, int], epoch: np.ndarray, index: np.ndarray, view_number: int, count: int) -> Floats:
+def draw_batch_uniforms(
+    key: tuple[int, int], epoch: np.ndarray, index: np.ndarray, view_number: int, count: int
+) -> Floats:
     """Return uniform random numbers, with a row for each image and `count` columns."""
     blocks = math.ceil(count / 4)  # a counter gives four numbers
     counter = (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import itertools
-import math
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
@@ -14,7 +13,7 @@ from torch import Tensor
 
 from harness.core.array_types import Floats, Integers
 from harness.core.parallel_map import map_in_order, usable_cores
-from harness.data.augmentation import philox
+from harness.data.augmentation.random_params import draw_batch_uniforms
 from harness.data.loading.loader import PREFETCH_BATCHES, decode_image
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
@@ -69,9 +68,7 @@ def draw_uniforms(seed: int, epoch: int, number: int, slots: int) -> Floats:
 
     Each augmentation parameter has its own random number, so a change to one parameter does not affect the others.
     """
-    blocks = np.arange(math.ceil(slots / 4), dtype=np.uint64)  # a counter gives four numbers
-    words = philox.random_words((blocks, np.uint64(0), np.uint64(number), np.uint64(epoch)), (seed, _DENSE_KEY))
-    return philox.to_uniform(words.reshape(-1))[:slots]
+    return draw_batch_uniforms((seed, _DENSE_KEY), np.array([epoch]), np.array([number]), view_number=0, count=slots)[0]
 
 
 def sample_nearest(values: np.ndarray, resized: tuple[int, int], y: np.ndarray, x: np.ndarray) -> np.ndarray:
