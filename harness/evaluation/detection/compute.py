@@ -16,6 +16,7 @@ from torchvision.ops import box_iou
 
 from harness.core.devices import copy_arrays_to_device
 from harness.core.errors import DataError
+from harness.data.augmentation import augment
 from harness.data.loading.dense import draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_boxes
@@ -122,9 +123,7 @@ class DetectionTraining(DenseTask[FasterRCNN]):
     def _normalise_image(self, pixels: Tensor) -> Tensor:
         """Return the normalised image, (3, H, W)."""
         image = pixels.to(self.device).permute(2, 0, 1).to(torch.get_default_dtype()) / 255
-        mean = image.new_tensor(self.dataset.mean)[:, None, None]
-        std = image.new_tensor(self.dataset.std)[:, None, None]
-        return (image - mean) / std
+        return augment.normalize(image[None], self.dataset.mean, self.dataset.std)[0]
 
     def _score_test_split(self) -> dict[str, float]:
         """Return the metrics on the test split; each process works on a part of the images."""
