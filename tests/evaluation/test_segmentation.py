@@ -221,7 +221,7 @@ def test_the_loss_is_the_mean_over_pixels_with_a_class() -> None:
     for image, y, x in (mask != VOID).nonzero().tolist():
         exponentials = [math.exp(v) for v in logits[image, :, y, x].tolist()]
         values.append(-math.log(exponentials[int(mask[image, y, x])] / sum(exponentials)))
-    loss = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
+    loss = pixel_cross_entropy(logits, mask, gather=alone)
     assert loss.item() == pytest.approx(sum(values) / len(values), rel=1e-12)
     assert loss.item() == pytest.approx(F.cross_entropy(logits, mask.long(), ignore_index=VOID).item(), rel=1e-12)
 
@@ -231,10 +231,10 @@ def test_each_pixel_has_the_same_weight_on_several_ranks() -> None:
     logits.requires_grad_()
     counts = torch.stack([(part != VOID).sum() for part in mask.split(2)])
     assert counts[0] != counts[1]
-    whole = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
+    whole = pixel_cross_entropy(logits, mask, gather=alone)
     (expected,) = torch.autograd.grad(whole, logits)
     parts = [
-        pixel_cross_entropy(part, labels, void=VOID, gather=lambda x: counts.to(x.dtype))
+        pixel_cross_entropy(part, labels, gather=lambda x: counts.to(x.dtype))
         for part, labels in zip(logits.split(2), mask.split(2), strict=True)
     ]
     loss = torch.stack(parts).mean()
@@ -245,11 +245,11 @@ def test_each_pixel_has_the_same_weight_on_several_ranks() -> None:
 def test_void_pixels_get_no_gradient() -> None:
     logits, mask = draw()
     logits.requires_grad_()
-    pixel_cross_entropy(logits, mask, void=VOID, gather=alone).backward()
+    pixel_cross_entropy(logits, mask, gather=alone).backward()
     assert logits.grad is not None
     seen = logits.grad.abs().sum(1) > 0
     assert torch.equal(seen, mask != VOID)
-    nothing = pixel_cross_entropy(logits, torch.full_like(mask, VOID), void=VOID, gather=alone)
+    nothing = pixel_cross_entropy(logits, torch.full_like(mask, VOID), gather=alone)
     assert nothing.item() == 0
 
 

@@ -34,7 +34,7 @@ class PixelClassification(NetworkMethod[FCN]):
         logits = self.network(images)
         # VOID pixels are never correct, because no predicted class has this value
         counts = {"pixels": (masks != VOID).sum((1, 2)), "correct": (logits.argmax(1) == masks).sum((1, 2))}
-        return pixel_cross_entropy(logits, masks, void=VOID, gather=self.gather), counts
+        return pixel_cross_entropy(logits, masks, gather=self.gather), counts
 
 
 class SegmentationTraining(DenseTask[FCN]):
@@ -90,21 +90,20 @@ class SegmentationTraining(DenseTask[FCN]):
         return batch.normalized_images(self.dataset.mean, self.dataset.std, self.network.classifier.weight.dtype)
 
 
-def pixel_cross_entropy(logits: Tensor, mask: Tensor, *, void: int, gather: Callable[[Tensor], Tensor]) -> Tensor:
-    """Return -1/P sum_p ln softmax(logits_p)[mask_p] over the P pixels that are not `void`.
+def pixel_cross_entropy(logits: Tensor, mask: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
+    """Return -1/P sum_p ln softmax(logits_p)[mask_p] over the P pixels that are not `VOID`.
 
-    The sum contains only the pixels of this process. P is the mean number of pixels per process that are not `void`, so
+    The sum contains only the pixels of this process. P is the mean number of pixels per process that are not `VOID`, so
     the losses of the processes must be averaged.
 
     Args:
         logits: The logits of each class for each pixel, (B, C, H, W).
         mask: The class of each pixel, (B, H, W).
-        void: The mask value of pixels that are ignored.
         gather: A function that concatenates a tensor over the processes.
 
     """
-    total = F.cross_entropy(logits, mask.long(), ignore_index=void, reduction="sum")
-    pixels = gather((mask != void).sum()[None].to(total.dtype)).mean()
+    total = F.cross_entropy(logits, mask.long(), ignore_index=VOID, reduction="sum")
+    pixels = gather((mask != VOID).sum()[None].to(total.dtype)).mean()
     return total / pixels.clamp_min(1)
 
 
