@@ -20,7 +20,7 @@ from harness.core.array_types import Integers
 from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.matlab import open_array
 from harness.data.raw_files.synthetic import generate_picture, synthetic_samples
-from harness.data.storage.source import SPLITS, SourceDataset
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import DatasetFacts
@@ -48,7 +48,7 @@ HEADER_BYTES = 512  # number of bytes before the HDF5 content; they identify the
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
     folder = DatasetFolder(source, facts, WHERE)
-    count = sum(facts.images(split) for split in SPLITS)
+    count = facts.images("train+valid+test")
     _check_shapes(folder, count)
     names = [f"{FRAMES_FILE}/{number:04d}" for number in range(1, count + 1)]
     listed, test = _read_splits(folder, count)
