@@ -32,14 +32,9 @@ from harness.data.preparation.parquet_copy import find_parquet_files, read_parqu
 from harness.data.raw_files.archives import unpack_into
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.storage.beton import Beton, fingerprint_file
-from harness.data.storage.dataset_names import (
-    check_custom_name,
-    command_to_prepare,
-    is_downloadable,
-    is_generated,
-)
+from harness.data.storage.dataset_names import check_custom_name, is_downloadable, is_generated
 from harness.data.storage.ffcv_files import refuse_ffcv_files
-from harness.data.storage.manifest import FORMAT_VERSION, Manifest, save_image_list, size_and_sha256
+from harness.data.storage.manifest import FORMAT_VERSION, Manifest, prepare_remedy, save_image_list, size_and_sha256
 from harness.data.storage.prepared_dataset import (
     COMBINED_SPLITS,
     NAMES_FILE,
@@ -208,7 +203,7 @@ def require_source_folder(name: str, source: Path | None, directory: Path) -> No
     if is_generated(name):
         return
     if not is_public(name):
-        raise DataError(f"the custom dataset {name} is damaged", f"run {command_to_prepare(name)}")
+        raise DataError(f"the custom dataset {name} is damaged", prepare_remedy(name))
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
     if source is None:
