@@ -449,9 +449,9 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     def image_shapes(self) -> list[tuple[int, int]]:
         return [(size, size) for _, size in self.sized_views()]
 
-    def sized_views(self, image_size: int | None = None) -> list[tuple[ViewSpec, int]]:
-        """Return the views that the method gets, each with its size in pixels; `image_size` replaces the run's."""
-        views = self.data.views.with_sizes(image_size or self.data.image_size)
+    def sized_views(self) -> list[tuple[ViewSpec, int]]:
+        """Return the views that the method gets, each with its size in pixels."""
+        views = self.data.views.with_sizes(self.data.image_size)
         return views[:1] if self.objective.name == "supervised" else views
 
     def _main_shapes(self) -> list[WorkloadShape]:

@@ -94,7 +94,7 @@ def test_batch_norms_are_calibrated_on_the_two_large_views_only(digits: Dataset)
 @pytest.mark.parametrize(("image_size", "patch", "pixels"), [(224, 16, 96), (224, 14, 98), (16, 4, 8), (16, 16, 16)])
 def test_sizes_are_whole_patches(image_size: int, patch: int, pixels: int) -> None:
     """Check the published sizes of local crops for patches of 16 and 14 px, and that a view is never empty."""
-    assert with_local_views(1, 0.43, patch).sized_views(image_size)[2][1] == pixels
+    assert with_local_views(1, 0.43, patch).data.views.with_sizes(image_size)[2][1] == pixels
 
 
 def test_only_views_that_exist_change_the_key() -> None:
