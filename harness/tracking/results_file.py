@@ -7,7 +7,6 @@ The file is written atomically, and is always identical for the same runs. If it
 from __future__ import annotations
 
 import gzip
-import hashlib
 import json
 import math
 import re
@@ -25,7 +24,7 @@ from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import PACKAGE_FOLDER, display_path
 from harness.core.version import VERSION
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import MetricPoint, Record
+from harness.tracking.records import MetricPoint, Record, digest_json
 from harness.tracking.results import Results
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
@@ -198,8 +197,8 @@ def _dump_json(value: Any) -> str:
 
 def _digest(run: dict[str, Any]) -> str:
     """Return a hash of a run's exported data, used to detect corruption."""
-    content = _dump_json(_encode_non_finite({part: run[part] for part in run if part != "digest"}))
-    return hashlib.sha256(content.encode()).hexdigest()[:16]
+    content = {part: run[part] for part in run if part != "digest"}
+    return digest_json(_encode_non_finite(content))
 
 
 def _read_checked(path: Path) -> dict[str, Any]:
