@@ -101,7 +101,7 @@ def write_results_file(
 
     Return how many runs were written.
     """
-    records = list(results.list_records(sorted(set(keys))))
+    records = results.list_records(sorted(set(keys)))
     runs = {record.key: _export_run(record, results) for record in records}
     commits = {code.commit for record in records for code in record.code_versions}
     versions = {one: _find_version(one, commit) for one in commits}

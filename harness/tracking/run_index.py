@@ -45,8 +45,8 @@ def read_index(home: Path, profile: str, experiment: str) -> Index:
 def read_all_indexes(home: Path) -> dict[tuple[str, str], Index]:
     """Return the index of every experiment that has been run, by its profile and its name."""
     indexes = {}
-    for folder in sorted(list_folder(home / INDEX_FOLDER)):
-        for file in sorted(list_folder(folder)):
+    for folder in list_folder(home / INDEX_FOLDER):
+        for file in list_folder(folder):
             if file.suffix == ".json":
                 indexes[folder.name, file.stem] = _read_index_file(file)
     return indexes
@@ -65,7 +65,7 @@ def name_indexed_runs(home: Path) -> dict[str, tuple[str, str]]:
 def list_profiles_with_runs(home: Path, runs: RunsFolder, experiment: str, besides: str) -> list[str]:
     """Return the other profiles with which at least one run of an experiment has started."""
     profiles = []
-    for folder in sorted(list_folder(home / INDEX_FOLDER)):
+    for folder in list_folder(home / INDEX_FOLDER):
         if folder.name != besides and folder.is_dir():
             keys = list_keys(read_index(home, folder.name, experiment))
             if any(runs.read_all([key]) for key in keys):
