@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from harness.core.files import list_folder, make_folder, path_exists, read_file, write_json
+from harness.core.files import list_folder, path_exists, read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.text import join_words
 from harness.tracking.records import SNAPSHOTS_FOLDER, RecordError, attempt_number, snapshot_file
@@ -54,7 +54,6 @@ class SnapshotWriter:
 def choose_epochs(attempt: Path, requested: Sequence[int] | None) -> tuple[int, ...]:
     """Store any request, and return the latest. A repeated run keeps its snapshots, which others may evaluate."""
     if requested is not None:
-        make_folder(attempt / SNAPSHOTS_FOLDER)
         write_json(attempt / SNAPSHOTS_FOLDER / REQUEST_FILE, list(requested))
     attempts = sorted(list_folder(attempt.parent), key=attempt_number, reverse=True)
     files = [folder / SNAPSHOTS_FOLDER / REQUEST_FILE for folder in attempts if attempt_number(folder)]
