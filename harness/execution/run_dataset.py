@@ -233,27 +233,26 @@ def _private_folder(scratch: Path) -> Path:
     create one folder each. All of them see the folder that was created first, so they take turns by locking all that
     they see, and the first process marks one folder as chosen. Other users cannot hold these locks.
     """
-    prefix = _folder_prefix()
-
-    def list_folders() -> list[Path]:
-        return sorted(filter(_is_private, scratch.glob(f"{prefix}*")))
-
-    if not list_folders():
-        created = Path(tempfile.mkdtemp(prefix=prefix, dir=scratch))
+    if not _list_private_folders(scratch):
+        created = Path(tempfile.mkdtemp(prefix=_folder_prefix(), dir=scratch))
         if not _is_private(created):
             created.rmdir()
             raise NoCopyError("new folders there are accessible to other users")
-    folders = list_folders()
+    folders = _list_private_folders(scratch)
     if not folders:
         raise NoCopyError("its folders cannot be listed")
     with ExitStack() as locks:
         for folder in folders:
             lock = locks.enter_context((folder / ".lock").open("w"))
             fcntl.flock(lock, fcntl.LOCK_EX)
-        marked = [folder for folder in list_folders() if (folder / ".chosen").exists()]
+        marked = [folder for folder in _list_private_folders(scratch) if (folder / ".chosen").exists()]
         chosen = marked[0] if marked else folders[0]
         (chosen / ".chosen").mkdir(exist_ok=True)
     return chosen
+
+
+def _list_private_folders(scratch: Path) -> list[Path]:
+    return sorted(filter(_is_private, scratch.glob(f"{_folder_prefix()}*")))
 
 
 def _is_private(folder: Path) -> bool:
@@ -280,7 +279,7 @@ def name_file_system(folder: Path) -> str:
 
 def count_bytes_to_copy(manifest: Manifest, scratch: Path) -> int:
     """Return the size of a dataset's image files, without what this user's copies in `scratch` already take."""
-    folders = list(filter(_is_private, scratch.glob(f"{_folder_prefix()}*")))
+    folders = _list_private_folders(scratch)
     missing = 0
     for name, entry in manifest.files.items():
         if name.endswith(".beton"):
