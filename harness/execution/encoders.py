@@ -37,16 +37,17 @@ def load_encoder(runs: RunsFolder, key: str, snapshot: Path | None = None) -> En
     encoder = build_encoder(runs, key)
     if snapshot:
         encoder.load_state_dict(load_tensors(snapshot, TRAIN_AGAIN.format(key=key)))
-        return encoder
-    if isinstance(spec, ImportedEncoderSpec):
+    elif isinstance(spec, ImportedEncoderSpec):
         encoder.load_state_dict(load_imported_weights(spec, runs))
+        if spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
+            raise DataError(
+                f"the features of encoder {key} have changed since it was imported, perhaps after a package update",
+                "pass its Python file again to import it as a new encoder",
+            )
     else:  # evaluations take the digest of their encoder from this record, so the file must have these weights
         record = runs.read(key)
         sha256 = record.output if record is not None else ""
         encoder.load_state_dict(load_tensors(runs.encoder_file(key), TRAIN_AGAIN.format(key=key), sha256))
-    if isinstance(spec, ImportedEncoderSpec) and spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
-        problem = f"the features of encoder {key} have changed since it was imported, perhaps after a package update"
-        raise DataError(problem, "pass its Python file again to import it as a new encoder")
     return encoder
 
 
