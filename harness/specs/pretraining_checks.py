@@ -109,9 +109,7 @@ def _check_bounds(objective: ObjectiveSpec) -> None:
 def _check_target(objective: ObjectiveSpec) -> None:
     if objective.target is None:
         raise StructureError("objective.target", "is required unless objective.name is supervised")
-    if objective.target != "ema":
-        return
-    if objective.tau_base is None:
+    if objective.target == "ema" and objective.tau_base is None:
         raise StructureError("objective.tau_base", "is required if the target is ema")
 
 
