@@ -307,7 +307,7 @@ def _delete_unchosen_networks(runs: RunsFolder, record: Record) -> None:
     """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
 
     The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
-    too. If a run among fewer candidates needs one of the others, a sweep trains it again (launch/plan.py).
+    too. If a run among fewer candidates needs one of the others, a sweep trains it again (planning/plan.py).
     """
     for key in record.spec.get("candidates", ()):
         if key != record.chosen_key:
