@@ -7,9 +7,11 @@ import re
 from pathlib import Path
 from statistics import fmean
 
+import pandas as pd
 import pytest
 
 import harness
+from bench.lightly_recipe.summary import summarize
 from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.formats.markdown import escape_markdown
@@ -172,6 +174,20 @@ def test_the_probes_of_the_encoders_from_lightlys_parts() -> None:
     difference = (byol + other_byol - simclr - other_simclr) / 2
     row = f"| {byol:.1f}, {other_byol:.1f} | {simclr:.1f}, {other_simclr:.1f} | {difference:+.1f} |"
     assert row in (RESULTS / "README.md").read_text()
+
+
+def test_the_comparison_on_lightlys_recipe_reports_all_runs_of_its_protocol() -> None:
+    rows = pd.read_csv(RESULTS / "lightly_recipe.csv")
+    final = rows.query("epoch == 10")
+    assert final.groupby("side")["seed"].agg(sorted).to_dict() == {"harness": [0, 1, 2, 3], "lightly": [0, 1, 2, 3]}
+    lines = summarize(rows)
+    page = (RESULTS / "README.md").read_text()
+    assert "\n".join(lines) in page
+    assert mentions(page, f"{rows.query('epoch == 0')['top1'].mean():.1f}")
+
+    means = [f"{mean:.1f}" for mean in final.groupby("side")["top1"].mean()]
+    difference = re.findall(r"[-+]\d+\.\d", lines[-2])
+    assert any(mentions(row, *means, *difference) for row in read_rows(CHECKOUT / "README.md").splitlines())
 
 
 @pytest.mark.usefixtures("own_checkout")
