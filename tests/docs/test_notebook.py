@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,7 +19,9 @@ import pytest
 from harness.cli import parse_arguments
 from harness.config.expansion.expand import expand_table
 from harness.core.paths import record_trust
-from tests.support import CHECKOUT, copy_declarations
+from harness.study.report import report_folder
+from harness.study.study import Study
+from tests.support import CHECKOUT, MAKE_DRY_RUN, copy_declarations
 from tests.support.messages import mentions, raises_naming
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
@@ -69,6 +72,19 @@ def test_the_time_on_a_t4_is_predicted_first(
     assert parse_arguments(["prepare", *shlex.split(notebook["PREPARE"])]).download == ""
 
 
+def test_the_table_is_read_where_the_notebooks_settings_write_it(
+    notebook: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commands: list[str] = []
+    notebook["run_harness"] = commands.append
+    execute_cells(notebook, "plan", "train")
+    monkeypatch.chdir(notebook["checkout"])
+    monkeypatch.setenv("HARNESS_PRECISION", notebook["PRECISION"])
+    options = parse_arguments(commands[-1].split())
+    study = Study("5b", profile=options.profile, seeds=options.seeds)
+    assert notebook["built"] == report_folder(study.resolved.variant)
+
+
 def test_the_check_is_the_command_of_make_and_runs_only_on_request(notebook: dict[str, Any]) -> None:
     commands: list[str] = []
     notebook["run_harness"] = commands.append
@@ -77,7 +93,10 @@ def test_the_check_is_the_command_of_make_and_runs_only_on_request(notebook: dic
     notebook["CHECK"] = True
     execute_cells(notebook, "check")
     (command,) = commands
-    assert command in (CHECKOUT / "Makefile").read_text()
+    of_make = subprocess.check_output(
+        [*MAKE_DRY_RUN, "accept-cifar10"], cwd=CHECKOUT, env={"PATH": os.defpath}, text=True
+    )
+    assert command.split() == of_make.split()[2:]
 
 
 def test_a_failing_command_stops_the_notebook(notebook: dict[str, Any]) -> None:
