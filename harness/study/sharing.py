@@ -286,7 +286,8 @@ class Source:
         self._find_datasets([name for copy in copies for name in copy.record.inputs])
 
     def _find_datasets(self, inputs: list[str]) -> None:
-        self.datasets = {}
+        # custom datasets come from the definitions, which may have been unpacked already
+        self.datasets = {name: facts for name, facts in self.datasets.items() if not is_public(name)}
         for name, split_id in find_usual_splits(inputs).items():
             if accepts_copy(name):
                 self.datasets[name] = find_copy(name, split_id) or original_facts(name)

@@ -263,7 +263,7 @@ def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> No
     assert list_shown_scores(store, "first try") == read_scores(store) == [97.4]
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
     store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
