@@ -59,6 +59,8 @@ VALUES: dict[str, list[Any]] = {
 }
 SECTIONS = [[name for name in VALUES if name.startswith(start)] for start in ("", "data", "model", "ob", "op", "sch")]
 PLACES = ("file", "base", "set", "grid")  # `base` is a file that the recipe extends
+REMOVED_BY_CROP_ONLY = ("data.views.first.flip_prob", "data.views.color_jitter_prob")
+EARLIER_PLACES = {"file": ["base"], "set": ["base", "file"]}
 
 
 @pytest.fixture(autouse=True)
@@ -112,11 +114,15 @@ def list_keys(table: TableSpec | None, with_baseline: bool) -> Any:
 
 
 def check_command(values: dict[str, Any], places: dict[str, str], recipe: str, options: dict[str, Any]) -> None:
+    table = divide(values, places, recipe, options)
+    if values.get("data.views") == "crop_only":  # a later preset removes these augmentations
+        earlier = EARLIER_PLACES.get(places["data.views"], [])
+        removed = [name for name in REMOVED_BY_CROP_ONLY if places.get(name) in earlier]
+        values = {name: value for name, value in values.items() if name not in removed}
     usual_places = dict.fromkeys(values, "set")
     if places.get("data.views") == "grid":  # the preset then labels the row, so what it removes stays removed
         usual_places["data.views"] = "grid"
     expected = divide(values, usual_places, recipe, options)
-    table = divide(values, places, recipe, options)
     with_baseline = "grid" not in places.values()  # a grid does not apply to the untrained encoder
     assert list_keys(table, with_baseline) == list_keys(expected, with_baseline)
     if table is None:
@@ -148,6 +154,11 @@ def test_a_preset_keeps_the_crops_of_a_file() -> None:
     assert [spec.data.views.second.crop_scale for spec in specs] == [(0.9, 1.0)] * 2
     with raises_naming(ConfigError, "mine.yaml:1", "crop_scale", "transform"):
         expand("mine.yaml", set={"augmentations": TRANSFORM})
+
+
+def test_a_transform_does_not_drop_a_probability_of_a_file_silently() -> None:
+    with raises_naming(ConfigError, "mine.yaml:1", "blur_prob", "transform"):
+        expand(write_recipe({"blur_prob": 0.3}), set={"augmentations": TRANSFORM})
 
 
 def test_a_value_of_a_views_file_without_effect_is_refused() -> None:
