@@ -31,7 +31,7 @@ from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.messages import mentions, raises_naming
 from tests.support.recorded_runs import RECORDED, export_table_5
 from tests.support.reproduction import Reproduction
-from tests.support.sweeps import declare, finish
+from tests.support.sweeps import declare, finish, saved_file
 
 
 def test_report_from_read_only_results_without_an_mlflow_database(
@@ -67,10 +67,11 @@ def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write_record: Call
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "mine"])
     finish(write_record, "mine", {"tau_base0.9": 50.0, "tau_base0.99": 51.0})
     earlier = Study("mine").report().files
-    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", "--name", "mine"])
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", "--name", "mine", "--replace"])
     files = Study("mine").report().files
     assert {"mine.pdf", "mine.figure.tex"} <= {path.name for path in set(earlier) - set(files)}
-    assert set(files[-1].parent.rglob("*.*")) == set(files)
+    definition = {saved_file("mine"), saved_file("mine").with_name("originals.json")}
+    assert set(files[-1].parent.rglob("*.*")) == {*files, *definition}
 
 
 @pytest.mark.usefixtures("own_checkout")

@@ -97,8 +97,8 @@ def test_the_guide_puts_deepminds_checkpoint_beside_the_papers_flowers_result(mo
     write_synthetic(Path("downloads"), shrink_dataset(monkeypatch, "flowers"))
     prepare.remove("--download")
     assert main([*prepare[1:], "--source", "downloads"]) == 0
-    assert main([*run[1:], "--debug"]) == 0
-    (details,) = Path("tables/built/imagenet").glob("supporting/*.details.csv")
+    assert main([*run[1:], "--debug", "--name", "released"]) == 0
+    details = Path(".harness/experiments/released/supporting/released.details.csv")
     numbers = pd.read_csv(details).set_index("cell")
     assert list(numbers["ours"].dropna().index) == ["linear_custom.pretrain_res50x1_flowers"]
     assert mentions((DOCS / "encoders.md").read_text(), numbers["paper"]["linear_byol_flowers"])

@@ -211,7 +211,8 @@ def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixtu
     run_here(*command)
     assert main(["explain", "own:mine", "--details"]) == 0
     edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
-    assert main(["plan", *command]) == 0
+    assert main(["plan", *command]) == 2
+    assert main(["plan", *command, "--replace"]) == 0
     assert main(["report", "5b", "--set", "model.weights=net.py"]) == 0
     said = "".join(capsys.readouterr())
     assert "mine.py" in said

@@ -92,7 +92,7 @@ def test_given_weights_are_compared_with_their_continuation_as_an_encoder(capsys
     assert sorted(scores.index) == ["byol_r18", "byol_tiny_checkpoint"]
     assert list(scores["state"]) == ["done", "done"]
     assert scores["encoder_key"].nunique() == 2
-    page = (experiments_folder() / "mine" / "report" / "index.html").read_text()
+    page = (experiments_folder() / "mine" / "index.html").read_text()
     assert f"<strong>{scores['value'].max():.1f}</strong>" in page
 
 
@@ -204,14 +204,6 @@ def test_a_sweep_on_images_without_labels() -> None:
     (alone,) = expand_table("alone", "laptop").cell_seeds
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
     assert alone.keys == (other.encoder_key,)
-
-
-@pytest.mark.soak
-def test_the_report_is_not_named_after_a_profile() -> None:
-    declare(make_command("run", "--data photos --evaluate none"))
-    for profile in ("laptop", "imagenet"):
-        assert main(["report", "mine", "--profile", profile]) == 0
-    assert [path.parent.name for path in experiments_folder().glob("mine/*/mine.md")] == ["report"]
 
 
 @pytest.mark.parametrize("flag", ["avx512_bf16", "avx512f"])
