@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, is_dataclass
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
@@ -210,7 +210,7 @@ def name_columns(settings: Iterable[str], taken: Iterable[str]) -> dict[str, str
 def _list_settings(table_spec: TableSpec, cell_seed: CellSeed, swept: Mapping[str, str]) -> dict[str, Any]:
     """Return a cell's settings by their columns, including defaults. Lists become tuples, which pandas can group."""
     used = dict(flatten_settings(asdict(cell_seed.encoder)))
-    if cell_seed.evaluation_config:
+    if is_dataclass(cell_seed.evaluation_config):  # a cell without an evaluation has None
         used.update(flatten_settings(asdict(cell_seed.evaluation_config), EVALUATION_PREFIX))
     declared = table_spec.declared[cell_seed.cell]
     settings = {name: value for name, value in used.items() if name not in ("seed", "run")}  # they differ by seed
