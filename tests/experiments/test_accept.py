@@ -69,7 +69,7 @@ def test_the_check_on_cifar10_has_the_settings_of_its_source() -> None:
     ("words", "options"),
     [
         ("", "--profile imagenet"),
-        ("PROFILE=laptop", "--profile imagenet --profile laptop"),  # the last one counts
+        ("PROFILE=laptop", "--profile laptop"),
         ("SEEDS=3 SUBMIT=1", "--profile imagenet --seeds 3 --submit"),
     ],
 )
