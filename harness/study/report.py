@@ -322,12 +322,13 @@ def _mention_further_seeds(resolved: ResolvedStudy, tables: Mapping[str, Table],
     names_by_command = defaultdict[tuple[int, str], list[str]](list)
     for table_spec in resolved.table_specs:
         table = tables.get(table_spec.table)
-        if table is None or not table.has_results or resolved.experiments[table_spec.table].search:
+        experiment = resolved.experiments[table_spec.table]
+        # a final table takes its seeds from its sweep
+        if table is None or not table.has_results or experiment.search or experiment.name.endswith(FINAL_SUFFIX):
             continue
         count = count_available_seeds(table_spec, results)
         if count == len(table_spec.seeds):
             continue
-        experiment = resolved.experiments[name_owner(table_spec.table)]
         if experiment.is_packaged:
             names_by_command[count, f" --profile {resolved.profile}"].append(experiment.name)
         elif experiment.origin.is_foreign or read_same_runs(experiment):

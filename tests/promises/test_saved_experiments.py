@@ -253,6 +253,16 @@ def test_a_sweep_names_the_command_for_further_seeds(workspace: Workspace) -> No
 
 
 @pytest.mark.slow
+def test_further_seeds_of_only_the_best_rows_are_not_offered_for_a_sweep(workspace: Workspace) -> None:
+    workspace.do("run byol simclr --grid epochs=3,4 --name mine")
+    tested = workspace.show("mine").frame.query("metric == 'linear.top1'")
+    workspace.do(f"run mine --seeds 2 --name more --cell {','.join(tested['cell'])}")
+    assert "--seeds" not in workspace.do("report mine").output
+    workspace.do("run more")
+    assert workspace.do("report mine").output.count("--seeds 2") == 1
+
+
+@pytest.mark.slow
 def test_the_folder_of_a_papers_table_names_its_precision(
     workspace: Workspace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
