@@ -196,13 +196,11 @@ class StackReader:
         """Return the layers without the values of augmentations that a later layer's preset removes.
 
         `_keep_ablated` handles a preset that is compared with others, where such a value still applies to other rows.
-        A custom transform removes nothing, so such a value is later refused for having no effect.
         """
         remaining: list[Layer] = []
         for layer in layers:
             preset = layer.get(VIEWS)
-            is_preset = preset and isinstance(preset.value, str) and not preset.value.endswith(".py")
-            if preset and is_preset and not (cell.preset and cell.preset.where == preset.where):
+            if preset and isinstance(preset.value, str) and not (cell.preset and cell.preset.where == preset.where):
                 ablated = list_ablated(preset, self._read_preset).keys()
                 for position, earlier in enumerate(remaining):
                     names = [name for name in earlier if ablated.isdisjoint([name, _name_in_first_view(name)])]

@@ -38,7 +38,10 @@ def list_ablated(preset: Stated, read: ReadPreset) -> Layer:
     """Return the values that make a preset what its name says: the augmentations that it sets to 0.
 
     In the papers' tables, its other probabilities count too. Values inherited from BYOL's preset do not.
+    A custom transform ablates nothing: the built-in augmentations just do not apply to it.
     """
+    if preset.value.endswith(".py"):
+        return {}
     byols = overlay(read(BYOLS_VIEWS, preset.where))
     own = {name: one for name, one in overlay(read(preset.value, preset.where)).items() if one != byols.get(name)}
     is_papers = is_in_our_files(preset.where)
