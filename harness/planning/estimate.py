@@ -297,8 +297,8 @@ def _format_time_range(hours: float, plan: Plan) -> str:
     """Format an estimated time; use a range such as `1,200 to 2,300 hours` if any speed is assumed."""
     assumed = [run for run in plan.missing if run.cost.shape not in plan.speeds.measured]
     ends = [hours]
-    if assumed:
-        assumed_part = total_device_hours(assumed) / total_device_hours(plan.missing)
+    if assumed_hours := total_device_hours(assumed):
+        assumed_part = assumed_hours / total_device_hours(plan.missing)
         ends.append(hours * (1 + (UNMEASURED_SLOWDOWN - 1) * assumed_part))
     if hours >= 2:
         return f"{_join_range(ends)} hours"
@@ -332,9 +332,9 @@ def advise_on_threads(plan: Plan, site: Site) -> str:
         return ""
     cores = usable_cores()
     resources = predict_resources(plan, site, ClusterGpus(0, cores=cores))
-    longest = max(plan.missing, key=lambda run: run.cost.device_hours)
+    longest = max(plan.missing, key=lambda run: run.hours_left)
     used = resources[longest.key].cpus * resources[longest.key].workers
-    hours = longest.cost.device_hours / used
+    hours = longest.hours_left / used
     if hours - total_device_hours(plan.missing) / cores < NOTABLE_IDLE_HOURS:
         return ""
     peers = sum(run.kind == longest.kind for run in plan.missing)

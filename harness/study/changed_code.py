@@ -6,14 +6,8 @@ from collections.abc import Callable
 
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
-from harness.planning.estimate import (
-    format_hours,
-)
-from harness.planning.plan import (
-    Plan,
-    name_runs,
-    total_device_hours,
-)
+from harness.planning.estimate import format_hours
+from harness.planning.plan import Plan, name_runs
 from harness.planning.site import Site
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.code_version import find_all_changed_files
@@ -35,7 +29,8 @@ def announce_changed_runs(plan: Plan, site: Site, say: Say) -> set[str]:
     again = [run for run in plan.runs if run.key in changed or (run.finished and changed.intersection(run.spec.needs))]
     if not again:
         return set()
-    hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
+    device_hours = sum(run.cost.device_hours for run in again)  # an interrupted run starts again too
+    hours = f"{format_hours(device_hours)} {plan.speeds.machine.device} hours"
     say(f"runs to repeat: {name_runs(again)} (about {hours}); their evaluations in other tables are retired too")
     return changed
 

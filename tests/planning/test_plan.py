@@ -6,7 +6,7 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import cache
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.built_in import read_table, table_ids
 from harness.core.from_dict import from_dict
 from harness.data.preparation.prepare import prepare_dataset
+from harness.execution.progress_file import RunProgress
 from harness.planning.cost import (
     MOST_IMAGES_S_WITHOUT_FFCV,
     SPEED_WITHOUT_FFCV,
@@ -32,12 +33,12 @@ from harness.planning.cost import (
 )
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan, read_status, total_device_hours
-from harness.planning.simulation import kept_disk_bytes
+from harness.planning.simulation import kept_disk_bytes, simulate_schedule
 from harness.specs.base import EncoderSpec, Spec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempts import Attempt
-from harness.tracking.records import Record, RunsFolder
+from harness.tracking.records import CHECKPOINTS_FOLDER, PROGRESS_FILE, Record, RunsFolder
 from tests.support.messages import mentions
 
 Planning = Callable[..., Plan]
@@ -75,6 +76,35 @@ def test_the_record_decides_whether_a_run_is_repeated(
     run = next(run for run in plan_tables(two_cells).runs if run.key == two_cells.cell_seeds[0].evaluation_key)
     assert (run.status, run.finished) == (status, finished)
     assert (run in plan_tables(two_cells).missing) is not finished
+
+
+@pytest.mark.parametrize(
+    ("state", "has_checkpoint", "saved"),
+    [("running", True, 0.75), ("failed", True, 0.75), ("running", False, 0), ("retired", True, 0)],
+)
+def test_a_run_that_will_resume_is_planned_with_only_its_remaining_steps(
+    plan_tables: Planning,
+    write_record: Writing,
+    two_cells: TableSpec,
+    runs: RunsFolder,
+    state: str,
+    has_checkpoint: bool,
+    saved: float,
+) -> None:
+    before = plan_tables(two_cells)
+    run = before.runs[0]
+    folder = runs.attempt_folder(write_record(run.spec, state).key)
+    progress = RunProgress(done=750, total=1000, updates_per_s=1, spent_s=750, time_unix_s=0)
+    (folder / PROGRESS_FILE).write_text(json.dumps(asdict(progress)))
+    if has_checkpoint:
+        (folder / CHECKPOINTS_FOLDER).mkdir()
+        (folder / CHECKPOINTS_FOLDER / "checkpoint-000000750.pt").touch()
+
+    missing = plan_tables(two_cells).missing
+
+    expected = total_device_hours(before.missing) - saved * run.cost.device_hours
+    assert total_device_hours(missing) == pytest.approx(expected)
+    assert simulate_schedule(missing).wall_hours == pytest.approx(expected)
 
 
 def test_evaluations_of_a_diverged_run_have_diverged(
