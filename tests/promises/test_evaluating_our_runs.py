@@ -71,6 +71,20 @@ def test_evaluate_uses_the_finished_seeds_and_names_the_others(workspace: Worksp
     assert cheap_runs.work == work, "the runs have this evaluation already"
 
 
+def test_evaluate_never_replaces_a_requested_seed_with_another(workspace: Workspace) -> None:
+    workspace.do(f"{TRAINING} --seeds 3")
+    key = read_key(workspace, seed=1)
+    workspace.do(f"clean --retire {key} --reason wrong")
+    for count in (2, 3):
+        assert mentions(workspace.do(f"evaluate mine --seeds {count}", code=2).warnings, key, "retired")
+
+
+def test_evaluate_explains_how_to_select_the_best_cell_of_a_sweep(workspace: Workspace) -> None:
+    workspace.do("sweep byol --grid lr=0.2,0.4 --name mine")
+    assert mentions(workspace.do("evaluate mine --evaluate knn --cell best", code=2).warnings, "evaluate mine:best")
+    workspace.do("evaluate mine:best --evaluate knn")
+
+
 def test_evaluate_never_pretrains(workspace: Workspace, cheap_runs: CheapRuns, monkeypatch: pytest.MonkeyPatch) -> None:
     workspace.do(TRAINING)
     key = read_key(workspace)

@@ -15,6 +15,7 @@ from typing import Any
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.stack import StackReader
+from harness.config.experiment.cells import BEST_CELL
 from harness.config.experiment.definition import DEFAULT_EVALUATION, NO_EVALUATION, Experiment
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.options import choose_probe, parse_options
@@ -46,7 +47,12 @@ def translate_evaluation(
     if experiment is None:
         return [], options | {"encoder": list(encoders)}
 
-    target = replace(experiment, name="", seeds=_list_finished_seeds(experiment))
+    if BEST_CELL in as_list(options.get("cell")):
+        problem = f"--cell {BEST_CELL}: the new evaluation has no scores yet"
+        raise ConfigError(problem, f"`harness evaluate {experiment.name}:{BEST_CELL}` takes the best cell so far")
+
+    names_seeds = options.get("seeds") is not None or options.get("first_seed") is not None
+    target = replace(experiment, name="", seeds=experiment.seeds if names_seeds else _list_finished_seeds(experiment))
     target = target.with_display(caption="")  # it describes the former evaluation
     if target.evaluate == NO_EVALUATION:
         target = _use_default_evaluation(target)
