@@ -5,7 +5,6 @@ name: accept-imagenette
 caption: BYOL and SimCLR on Imagenette with the recipe of lightly's benchmark
 methods: [byol.yaml, simclr.yaml]
 evaluate: knn.yaml
-profile: imagenet
 values: recipe
 seeds: 1
 test: all

@@ -98,7 +98,7 @@ def build_table(
     seeds = len(table_spec.seeds)
     table = Table(
         layout,
-        table_spec.profile,
+        "" if table_spec.ignores_profile else table_spec.profile,
         cells,
         scale_note=_describe_scale(layout, table_spec),
         fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,

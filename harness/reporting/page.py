@@ -259,6 +259,8 @@ class TableProgress:
         """Return the command that computes the missing numbers."""
         layout = self.table.layout
         profile = self.table.profile
+        if not profile:
+            return f"harness run {layout.name}"
         if layout.name.startswith("table"):
             return f"make {layout.name} PROFILE={profile}"
         return f"harness run {layout.name} --profile {profile}"

@@ -77,10 +77,13 @@ def test_the_table_on_imagenette_has_the_published_numbers_and_the_untrained_enc
 
     study.report()
 
-    table = (tmp_path / "experiments" / "accept-imagenette" / "accept-imagenette.md").read_text()
+    folder = tmp_path / "experiments" / "accept-imagenette"
+    table = (folder / "accept-imagenette.md").read_text()
     rows = [line for line in table.splitlines() if line.startswith("|")]
     for expected in (("BYOL", 69.1, 70.5), ("SimCLR", 83.2, 83.5), ("Untrained", 33.3)):
         assert any(mentions(row, *expected) for row in rows)
+    for file in ("accept-imagenette.csv", "supporting/accept-imagenette.notes.md"):
+        assert "laptop" not in (folder / file).read_text(), "no profile has scaled these runs"
 
 
 @pytest.mark.usefixtures("own_checkout")
