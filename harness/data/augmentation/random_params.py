@@ -172,8 +172,8 @@ def centre_crop_params(height: np.ndarray, width: np.ndarray, style: ViewStyle =
 def largest_square_params(height: np.ndarray, width: np.ndarray, style: ViewStyle = PAPER_STYLE) -> ViewParams:
     """Return parameters that only cut out the largest central square of each image.
 
-    The square is resized only once, to its final size. The result is the same as when the whole image is resized first
-    and then cropped.
+    The square is resized only once, to its final size. Resizing the whole image first and then cropping it, as
+    torchvision's presets do, gives the same picture with a shift of about a pixel at most.
     """
     return _central_square(np.minimum(height, width), height, width, style)
 
