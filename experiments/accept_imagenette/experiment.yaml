@@ -10,8 +10,10 @@ seeds: 1
 test: all
 published: {byol: 70.5, simclr: 83.5}
 source: one run each of lightly's Imagenette benchmark (imagenette_benchmark.py at commit 3ea07361)
+legend:
+  - The published numbers are lightly's. A top-1 within 2.0 points counts as reproduced, even if it is marked ≠.
 notes:
-  - We count a method as reproduced if it is within 2.0 points of the published top-1. This was fixed before the first run.
+  - The margin of 2.0 points was fixed before our first run. The mark ≠ assumes the BYOL paper's small seed noise.
   - >-
     lightly reports the best epoch on the test images, and we score only the final encoder. lightly trains in float32,
     changes the learning rate once per epoch, and drops the last incomplete batch of an epoch (7,200 steps instead of

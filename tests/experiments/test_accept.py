@@ -82,6 +82,7 @@ def test_the_table_on_imagenette_has_the_published_numbers_and_the_untrained_enc
     rows = [line for line in table.splitlines() if line.startswith("|")]
     for expected in (("BYOL", 69.1, 70.5), ("SimCLR", 83.2, 83.5), ("Untrained", 33.3)):
         assert any(mentions(row, *expected) for row in rows)
+    assert any(mentions(line, "lightly", "2.0") for line in table.splitlines()), "the protocol's margin is shown"
     for file in ("accept-imagenette.csv", "supporting/accept-imagenette.notes.md"):
         assert "laptop" not in (folder / file).read_text(), "no profile has scaled these runs"
 
