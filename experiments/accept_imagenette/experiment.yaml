@@ -14,8 +14,4 @@ legend:
   - The published numbers are lightly's. A top-1 within 2.0 points counts as reproduced, even if it is marked ≠.
 notes:
   - The margin of 2.0 points was fixed before our first run. The mark ≠ assumes the BYOL paper's small seed noise.
-  - >-
-    lightly reports the best epoch on the test images, and we score only the final encoder. lightly trains in float32,
-    changes the learning rate once per epoch, and drops the last incomplete batch of an epoch (7,200 steps instead of
-    7,397). It updates the running statistics of batch norm after each view, and its SimCLR has an offset in the last
-    batch norm. It augments PIL images, and approximates the blur.
+  - lightly reports its best epoch, and we score the final encoder. docs/results/imagenette.md lists all differences.

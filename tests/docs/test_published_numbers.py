@@ -190,6 +190,18 @@ def test_the_comparison_on_lightlys_recipe_reports_all_runs_of_its_protocol() ->
     assert any(mentions(row, *means, *difference) for row in read_rows(CHECKOUT / "README.md").splitlines())
 
 
+def test_the_page_on_imagenette_has_every_recorded_value_of_the_knn_monitor() -> None:
+    curves = pd.read_csv(RESULTS / "imagenette_curves.csv")
+    page = (RESULTS / "imagenette.md").read_text()
+    rows = []
+    for point in curves.dropna(subset="knn_valid").to_dict("records"):
+        method = {"byol": "BYOL", "simclr": "SimCLR"}[point["cell"]]
+        loss = f"{point['loss']:.3f} " if point["update"] else ""
+        rows.append(f"| {method} | {point['update']:,} | {point['epoch']:.0f} | {loss}| {point['knn_valid']:.1f} |")
+    assert "--- |\n" + "\n".join(rows) + "\n\n" in page
+    assert mentions(page, f"{curves['update'].max():,}")
+
+
 @pytest.mark.usefixtures("own_checkout")
 def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -> None:
     results = harness.results("conv4", source=RESULTS / "conv4.json.gz")
