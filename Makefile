@@ -65,7 +65,7 @@ help: ## list these commands
 	@echo "Variables: $(EXPERIMENT_VARIABLES)"
 	@echo "On SLURM: $(SLURM_VARIABLES)"
 
-.venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
+.venv/ready: .python-version requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
 
 .venv/ffcv: .venv/ready tools/ffcv.sh
@@ -165,17 +165,17 @@ test-rest: .venv/dev .venv/ffcv .venv/test_tools ## run the other tests: command
 
 test-all: test test-rest ## run both, as CI does
 
-# pip users and ARM machines get this torch. On PYTHONPATH, the folder hides the torch of .venv.
-.venv/newest/ready: .venv/ready tools/torch/newest.txt
-	@echo "setup: installing the newest torch for the tests on mock GPUs"
+# Machines with older drivers get this torch. On PYTHONPATH, the folder hides the torch of .venv.
+.venv/cuda12/ready: .venv/ready tools/torch/cuda12.txt
+	@echo "setup: installing the torch for CUDA 12, for the tests on mock GPUs"
 	@rm -rf $(@D)
 	@.venv/bin/uv pip install --quiet --python .venv/bin/python --target $(@D) --no-deps --require-hashes --no-cache \
-	  -r tools/torch/newest.txt
+	  -r tools/torch/cuda12.txt
 	@touch $@
 
-soak: .venv/dev .venv/ffcv .venv/test_tools .venv/newest/ready ## run the exhaustive and random tests, the mock GPUs with the newest torch, and a sweep under random faults [ARGS='--seed 0 1']
+soak: .venv/dev .venv/ffcv .venv/test_tools .venv/cuda12/ready ## run the exhaustive and random tests, the mock GPUs with the torch for CUDA 12, and a sweep under random faults [ARGS='--seed 0 1']
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak tests
-	@PYTHONPATH="$(CURDIR)/.venv/newest" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
+	@PYTHONPATH="$(CURDIR)/.venv/cuda12" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
 	@.venv/bin/python -m tests.support.stress.chaos $(ARGS)
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep] [CLUSTER_DEBIAN=bookworm]
@@ -238,8 +238,8 @@ format: .venv/dev ## format the code with ruff
 	@.venv/bin/ruff check --fix
 	@.venv/bin/ruff format
 
-try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [ARGS=trixie:root]
+try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap, micromamba [ARGS=trixie:root]
 	@bash tools/try_fresh.sh $(ARGS)
 
-lock: .venv/ready ## update requirements.lock, and the locks of tests/, docs/, tools/torch/ and the image, from pyproject.toml
+lock: .venv/ready ## lock the latest release of every package, for tables, tests, docs and the image
 	@bash tools/lock.sh

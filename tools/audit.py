@@ -14,18 +14,6 @@ from pathlib import Path
 from typing import Any
 
 LOCKS = [Path(__file__).parents[1] / name for name in ("requirements.lock", "tests/requirements.txt")]
-# Security advisories to ignore, by id; each has the reason, and the date or version until which the reason applies.
-# torch stays at 2.10 because later versions on PyPI need CUDA 13 (tools/lock.sh).
-IGNORED = {
-    "PYSEC-2026-139": (  # also CVE-2026-4538
-        "torch.export.load runs code from a .pt2 file. The harness never calls it, and reads foreign checkpoints only "
-        "with torch.load(weights_only=True) or safetensors. Listed for torch up to 2.10, without a fix."
-    ),
-    "CVE-2025-3000": (  # also PYSEC-2025-194 and GHSA-rrmf-rvhw-rf47
-        "torch.jit.script corrupts memory on certain Python code. The harness scripts nothing, and refuses TorchScript "
-        "files. Fixed in torch 2.13."
-    ),
-}
 
 
 def main() -> int:
@@ -52,7 +40,6 @@ def run_pip_audit() -> list[dict[str, Any]]:
     command = [sys.executable, "-m", "pip_audit", "--disable-pip", "--require-hashes", "--format=json"]
     command += ["--progress-spinner=off", "--timeout=15"]
     command += [f"--requirement={lock}" for lock in LOCKS]
-    command += [f"--ignore-vuln={advisory}" for advisory in IGNORED]
     try:
         process = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
         packages: list[dict[str, Any]] = json.loads(process.stdout)["dependencies"]

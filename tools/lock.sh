@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Update requirements.lock from pyproject.toml, and then tools/torch/newest.txt, which locks the newest torch with its
-# CUDA libraries; tools/setup.sh can install these in place of those in requirements.lock.
+# Lock the latest release of every package of pyproject.toml in requirements.lock.
 # tests/requirements.txt and docs/requirements.txt lock what the tests and `make docs` need in addition, and
-# cluster/docker/ray.txt what Ray needs on Kubernetes.
+# cluster/docker/ray.txt what Ray needs on Kubernetes. tools/torch/cuda12.txt locks a torch for older drivers, which
+# tools/setup.sh can install in place of the one in requirements.lock.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 resolve() {
-  .venv/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-annotate --no-header "$@"
+  .venv/bin/uv pip compile --quiet --universal --python-version "$(cat .python-version)" --upgrade \
+    --generate-hashes --no-annotate --no-header "$@"
 }
 
 # Print the options that keep the requirements $1 out of a lock file.
@@ -15,9 +16,7 @@ omit_packages() {
   sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$1" | xargs
 }
 
-# From 2.11, the registry's torch is built for CUDA 13, which needs driver 580 and has no kernels for a V100.
-resolve pyproject.toml --extra ffcv --extra postgres --extra transformers \
-  --constraint - --output-file requirements.lock <<<'torch<2.11'
+resolve pyproject.toml --extra ffcv --extra postgres --extra transformers --output-file requirements.lock
 
 locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
 read -ra left_out <<<"$(omit_packages "$locked")"
@@ -28,5 +27,6 @@ resolve - --constraint requirements.lock "${left_out[@]}" --output-file cluster/
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)
 read -ra left_out <<<"$(omit_packages "$shared")"
 
-resolve pyproject.toml --constraint - --upgrade "${left_out[@]}" --output-file tools/torch/newest.txt <<<"$shared"
+# From 2.11, the registry's torch is built for CUDA 13, which needs driver 580 and has no kernels for a V100.
+resolve pyproject.toml --constraint - "${left_out[@]}" --output-file tools/torch/cuda12.txt <<<"$shared"$'\ntorch<2.11'
 resolve --group docs --constraint - "${left_out[@]}" --output-file docs/requirements.txt <<<"$shared"

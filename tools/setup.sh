@@ -11,11 +11,16 @@ unset PYTHONPATH PYTHONHOME PIP_PREFIX PIP_TARGET PIP_USER
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
 
-# Print the interpreter that HARNESS_PYTHON names, or the first one that the locked packages support.
+# Succeed if the interpreter $1 has the version of .python-version, and can create an environment.
+is_suitable() {
+  "$1" -c "import ensurepip, sys, venv; sys.exit(not sys.version.startswith('$python_version.'))" 2>/dev/null
+}
+
+# Print the interpreter that HARNESS_PYTHON names, or the first suitable one.
 find_python() {
   local candidate
-  for candidate in ${HARNESS_PYTHON:-python3 python3.14 python3.13 python3.12 python3.11 python}; do
-    if "$candidate" -c 'import ensurepip, sys, venv; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null; then
+  for candidate in ${HARNESS_PYTHON:-python$python_version python3 python}; do
+    if is_suitable "$candidate"; then
       echo "$candidate"
       return
     fi
@@ -47,9 +52,9 @@ may_use_gpus() {
 # Install the chosen torch and torchvision with their CUDA libraries. The arguments are options for uv.
 install_torch() {
   local options=(--quiet --python .venv/bin/python --no-deps "$@")
-  if [ "$torch" = newest ]; then
-    .venv/bin/uv pip install "${options[@]}" --require-hashes -r tools/torch/newest.txt
-  elif [ "$torch" = "$locked_torch" ]; then
+  if [ "$torch" = cuda12 ]; then
+    .venv/bin/uv pip install "${options[@]}" --require-hashes -r tools/torch/cuda12.txt
+  elif [ "$torch" = "$default_torch" ]; then
     lock_with "$torch_packages" | .venv/bin/uv pip install "${options[@]}" --require-hashes -r -
   else
     # The locked versions, from torch's own index. The lock has no hashes for these two files.
@@ -98,12 +103,13 @@ fi
 
 trap 'exit 130' INT # otherwise Ctrl-C during the CPU build's download could start the download of CUDA
 started=$SECONDS
+python_version=$(cat .python-version)
 torch_packages='torch|torchvision|triton|nvidia-.*|cuda-.*'
-# The torch of requirements.lock has CUDA only on x86-64 Linux. The first build of each list is the default for GPUs.
+# The first build of each list is the one in requirements.lock, and the default for GPUs.
 case $(uname -sm) in
-  'Linux x86_64') builds='cuda12 newest cpu' locked_torch=cuda12 ;;
-  Linux*) builds='newest cpu' locked_torch=cpu ;;
-  *) builds=cpu locked_torch=cpu ;;
+  'Linux x86_64') builds='cuda13 cuda12 cpu' ;;
+  Linux*) builds='cuda13 cpu' ;;
+  *) builds=cpu ;;
 esac
 is_available() { [[ " $builds " == *" $1 "* ]]; }
 installed_torch=$(cat .venv/torch 2>/dev/null || true)
@@ -112,7 +118,7 @@ torch=${HARNESS_TORCH:-}
 has_fallback=false
 if [ "$torch" = cuda ] && [ "$default_torch" != cpu ]; then # any build with CUDA, preferably the installed one
   torch=$default_torch
-  [ "$installed_torch" != newest ] || torch=newest
+  [ "$installed_torch" != cuda12 ] || torch=cuda12
 elif [ -z "$torch" ]; then
   if is_available "$installed_torch"; then
     torch=$installed_torch
@@ -124,12 +130,14 @@ elif [ -z "$torch" ]; then
   fi
 fi
 is_available "$torch" || fail "HARNESS_TORCH=$torch is not available for $(uname -sm); choose from: $builds"
-python=$(find_python) ||
-  fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); select one with HARNESS_PYTHON=/path/to/python3.12"
 if [ ! -x .venv/bin/python ]; then
+  python=$(find_python) ||
+    fail "Python $python_version with venv is needed; get it with \`uv python install $python_version\` or conda," \
+      "and put it on the PATH or set HARNESS_PYTHON=/path/to/python$python_version"
   say "creating .venv with $("$python" --version)"
   "$python" -m venv --without-pip .venv # ensurepip runs below
 fi
+is_suitable .venv/bin/python || fail ".venv does not have Python $python_version; delete .venv, and repeat the command"
 if [ ! -x .venv/bin/uv ]; then
   # `uv sync` may have made or changed this environment. It installs no pip, and chooses its own torch.
   .venv/bin/python -m ensurepip >/dev/null

@@ -1,24 +1,24 @@
 #!/usr/bin/env bash
 # Test the README's first two commands in bare Debian 12 and 13 systems, as root and as an ordinary user. The checkout's last
-# commit is tested. The script needs root, debootstrap and about 20 GB of disk.
+# commit is tested. The script needs root, debootstrap, micromamba and about 20 GB of disk. Neither release has the
+# project's Python, so it comes from conda-forge, like the compiler with which the ordinary user builds FFCV.
 #   tools/try_fresh.sh [RELEASE:USER ...]     default: bookworm:root bookworm:someone trixie:root trixie:someone
 #   FRESH_ROOTS=FOLDER keeps the bare systems and logs in FOLDER; FRESH_COMMANDS="..." runs other commands there.
-#   If this machine has micromamba, the systems get it too, and FFCV must then work for the ordinary user as well.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD
 
 [ "$(id -u)" = 0 ] || { echo "try-fresh: needs root to create the test systems" >&2; exit 2; }
 command -v debootstrap >/dev/null || { echo "try-fresh: needs debootstrap (Debian: debootstrap)" >&2; exit 2; }
+micromamba=$(command -v micromamba) || { echo "try-fresh: needs micromamba" >&2; exit 2; }
 roots=${FRESH_ROOTS:-$(mktemp -d)}
 mkdir -p "$roots"
-micromamba=$(command -v micromamba || true)
 import_ffcv=".venv/bin/python -c 'import harness.data.loading.ffcv_reader'"
 make_table="time make table5b && test ! -e .venv/ffcv && cp -r tables/built ../built"
 make_test="time make test && diff -r ../built tables/built" # the tests must leave the table unchanged
-commands=${FRESH_COMMANDS:-"$make_table && $make_test${micromamba:+ && $import_ffcv}"}
+commands=${FRESH_COMMANDS:-"$make_table && $make_test && $import_ffcv"}
 # Only the packages that the README asks for.
-readme_packages=git,make,python3,python3-venv,ca-certificates
+readme_packages=git,make,ca-certificates
 
 # Create a bare system, unless an earlier test has left one.
 bare_system() {
@@ -28,6 +28,8 @@ bare_system() {
   # Copy the DNS settings, and the certificates that this machine trusts.
   cp /etc/resolv.conf "$roots/$1.base/etc/resolv.conf"
   cp -L /etc/ssl/certs/ca-certificates.crt "$roots/$1.base/etc/ssl/certs/ca-certificates.crt"
+  install "$micromamba" "$roots/$1.base/usr/local/bin"
+  bash tools/add_python.sh "$roots/$1.base"
   touch "$roots/$1.base/ready"
 }
 
@@ -36,7 +38,6 @@ try_in() {
   local release=$1 user=$2 system=$roots/$1-$2
   rm -rf "$system"
   mkdir -p "$system"/{changes,work,root}
-  [ -z "$micromamba" ] || install -D "$micromamba" "$system/changes/usr/local/bin/micromamba"
   # shellcheck disable=SC2016  # the inner shell expands these
   unshare --mount --pid --fork bash -euc '
     system=$1 base=$2 checkout=$3 user=$4 commands=$5

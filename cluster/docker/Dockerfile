@@ -1,24 +1,24 @@
 # Image for CPUs and GPUs. The base image needs no CUDA: torch ships the libraries, and the node provides the driver.
 #   docker build -f cluster/docker/Dockerfile --build-arg HARNESS_COMMIT=$(git rev-parse HEAD) --tag registry.example/byol-harness .
-# Python is Debian's own 3.11, which gets security updates with the base image. To use other package indexes, pass their
-# settings as build secrets (`--secret id=pip,src=pip.conf --secret id=uv,src=uv.toml`), which are not stored in any layer.
-ARG DEBIAN=debian:bookworm-slim
+# To use other package indexes, pass their settings as build secrets
+# (`--secret id=pip,src=pip.conf --secret id=uv,src=uv.toml`), which are not stored in any layer.
+ARG BASE=python:3.14-slim-bookworm
 
-FROM ${DEBIAN} AS python
+FROM ${BASE} AS base
 ENV PYTHONUNBUFFERED=1
 # hadolint ignore=DL3008
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends ca-certificates python3 tini \
+ && apt-get install --yes --no-install-recommends tini \
  && rm -rf /var/lib/apt/lists/* \
  && groupadd --gid 10001 harness \
  && useradd --uid 10001 --gid 10001 --create-home harness
 
 # ---- the Python packages; FFCV is compiled with two modules of OpenCV and libjpeg-turbo
-FROM python AS build
+FROM base AS build
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends \
-      g++ libopencv-imgproc-dev libturbojpeg0-dev pkg-config python3-dev python3-venv \
+      g++ libopencv-imgproc-dev libturbojpeg0-dev pkg-config \
  && rm -rf /var/lib/apt/lists/*
 COPY tools/uv.txt /tmp/uv.txt
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf \
@@ -26,13 +26,13 @@ RUN --mount=type=secret,id=pip,target=/etc/pip.conf \
  && /opt/uv/bin/python -m pip install --no-cache-dir --require-hashes --requirement /tmp/uv.txt
 ENV PATH=/opt/uv/bin:${PATH} UV_LINK_MODE=copy UV_PYTHON_DOWNLOADS=never
 WORKDIR /opt/harness
-COPY requirements.lock pyproject.toml README.md LICENSE ./
+COPY .python-version requirements.lock pyproject.toml README.md LICENSE ./
 # ray.txt adds what Ray's dashboard needs to accept jobs and to answer KubeRay's probes.
 COPY cluster/docker/ray.txt cluster/docker/ray.txt
 COPY tools/opencv /opt/opencv
 ENV PKG_CONFIG_PATH=/opt/opencv
 # The lock file gives versions and hashes; the extras of pyproject.toml select the packages, without those for development.
-# Unlike `make setup`, this never chooses the CPU build: on x86-64, the locked torch is the one for CUDA 12.
+# Unlike `make setup`, this never chooses the CPU build. The locked torch needs NVIDIA driver 580 or later.
 RUN --mount=type=secret,id=uv,target=/etc/uv/uv.toml \
     --mount=type=cache,target=/root/.cache/uv \
     python3 -m venv --without-pip .venv \
@@ -56,11 +56,11 @@ RUN mkdir --parents tables/built /harness /data \
  && touch .venv/ready .venv/ffcv
 
 # ---- the final image. Triton needs a C compiler, NCCL needs ibverbs for RDMA, and KubeRay's probes need wget.
-FROM python
+FROM base
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends \
-      gcc ibverbs-providers libc6-dev libibverbs1 libpython3-dev libopencv-core406 libopencv-imgproc406 libturbojpeg0 \
+      gcc ibverbs-providers libc6-dev libibverbs1 libopencv-core406 libopencv-imgproc406 libturbojpeg0 \
       make wget \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/harness /opt/harness
@@ -86,7 +86,7 @@ WORKDIR /opt/harness
 USER 10001:10001
 # Fail the build if a library or CUDA is missing, or if a login shell does not find Ray.
 RUN python -c 'import ffcv, mlflow, ray.dashboard.optional_deps, ray.train, ray.tune, torchvision, transformers' \
- && python -c 'import platform, torch; assert torch.version.cuda or platform.machine() != "x86_64"' \
+ && python -c 'import torch; assert torch.version.cuda' \
  && bash -lc 'ray --version'
 ENTRYPOINT ["tini", "--"]
 CMD ["harness", "--help"]

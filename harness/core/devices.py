@@ -22,7 +22,7 @@ from torch import Tensor
 from harness.core.errors import CPU_BUILD_REMEDY, ConfigError, first_line
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
-COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
+COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Ubuntu: gcc python3.14-dev)"
 FABRIC_REMEDY = "use another node, or ask an administrator to start nvidia-fabricmanager on this one"
 CUDNN_REMEDY = "torch brings its own cuDNN, so remove the other from LD_LIBRARY_PATH, as with `module unload cudnn`"
 SELF_TEST_TOLERANCE = 0.25  # in standard deviations of the output; rounding to bfloat16 causes errors of up to 0.03

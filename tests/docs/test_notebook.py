@@ -52,6 +52,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     monkeypatch.chdir(tmp_path)
     record_trust(tmp_path / variables["FOLDER"])  # a real clone needs none, because the code is imported from it
     execute_cells(variables, "commands")
+    variables["python"] = Path(sys.executable)
     return variables
 
 
@@ -105,7 +106,7 @@ def test_a_failing_command_stops_the_notebook(notebook: dict[str, Any]) -> None:
 
 
 def test_the_installation_asks_for_what_it_lacks(notebook: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that nothing is installed without a GPU or an address, and that the address is cloned before pip runs."""
+    """Check that nothing is installed without a GPU or an address, and that the address is cloned before make runs."""
     programs: list[tuple[str, ...]] = []
     notebook["run_program"] = lambda *words, **_: programs.append(words)
     shutil.rmtree(notebook["checkout"])
@@ -120,20 +121,18 @@ def test_the_installation_asks_for_what_it_lacks(notebook: dict[str, Any], monke
     execute_cells(notebook, "install")
     clone, install = programs
     assert clone[-2:] == (notebook["REPOSITORY"], str(notebook["checkout"]))
-    assert install[-1] == "."
+    assert install[0] == "make"
 
 
-@pytest.mark.parametrize(("installed", "kept"), [("2.9.1+cu126", False), ("2.10.0+cu128", True), ("2.11.0", True)])
-def test_an_old_torch_is_replaced_by_one_for_old_drivers(
-    notebook: dict[str, Any], installed: str, kept: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that pip is not left to choose the newest torch, which needs a newer driver than free machines may have."""
+def test_a_new_environment_gets_the_torch_for_old_drivers(notebook: dict[str, Any]) -> None:
     programs: list[tuple[str, ...]] = []
     notebook.update(GPU="cpu", run_program=lambda *words, **_: programs.append(words))
-    monkeypatch.setattr("importlib.metadata.distributions", lambda **_: [SimpleNamespace(version=installed)])
+    notebook["python"] = notebook["checkout"] / "missing"
     execute_cells(notebook, "install")
-    oldest = re.findall(r"^torch(?:vision)?==\S+", (CHECKOUT / "requirements.lock").read_text(), re.MULTILINE)
-    assert [word for word in programs[0] if word.startswith("torch")] == ([] if kept else oldest)
+    *_, create, install = programs
+    assert "venv" in create
+    assert "HARNESS_TORCH=cuda12" in install
+    assert "tools/setup.sh" in subprocess.check_output([*install, "--dry-run", "--always-make"], cwd=CHECKOUT, text=True)
 
 
 def test_only_one_of_kaggle_s_two_gpus_is_used(

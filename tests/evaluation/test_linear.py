@@ -207,7 +207,7 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digit
         ]
 
     theirs = [
-        LogisticRegression(C=strength, max_iter=2000).fit(pixels[parts["train"]] / 16, labels[parts["train"]])
+        LogisticRegression(alpha=1 / strength, max_iter=2000).fit(pixels[parts["train"]] / 16, labels[parts["train"]])
         for strength in (0.1, 1.0, 10.0, 100.0)
     ]
     best = max(theirs, key=lambda model: model.score(pixels[parts["valid"]] / 16, labels[parts["valid"]]))

@@ -61,7 +61,7 @@ def test_the_protocol_of_table_3(digits: Dataset, tmp_path: Path) -> None:
     def fitted(strength: float, *splits: str) -> LogisticRegression:
         values = np.concatenate([arrays[split][0] for split in splits])
         labels = np.concatenate([arrays[split][1] for split in splits])
-        return LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000).fit(values, labels)
+        return LogisticRegression(alpha=strength, tol=1e-5, max_iter=1000).fit(values, labels)
 
     strengths = [1e-2, 1e0, 1e2, 1e4]
     validation = [100 * fitted(strength, "train").score(*arrays["valid"]) for strength in strengths]
@@ -98,7 +98,7 @@ def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -
         said = []
         for each in range(voc.classes):
             keep = flags[:, each] != DIFFICULT
-            model = LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000)
+            model = LogisticRegression(alpha=strength, tol=1e-5, max_iter=1000)
             model.fit(values[keep], flags[keep, each] == PRESENT)
             said.append(model.decision_function(seen[on].values.double().numpy()))
         return classification.map11(torch.from_numpy(np.stack(said, 1)), seen[on].labels)
@@ -278,7 +278,7 @@ def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Pat
     strengths = RegularisationRange(count=2, low=1e1, high=1e3)  # fits with weaker ones converge slowly
     evaluation = logistic_evaluation(digits, tmp_path, fit_regularisation_path, strengths=strengths)
     evaluation.spec = replace(evaluation.spec, cross_validate_below=2000)
-    models = (LogisticRegression(C=1 / strength, tol=1e-7, max_iter=5000) for strength in evaluation.strengths)
+    models = (LogisticRegression(alpha=strength, tol=1e-7, max_iter=5000) for strength in evaluation.strengths)
     truth = [
         100 * np.mean(cross_val_predict(one, values, labels, cv=PredefinedSplit(folds)) == labels) for one in models
     ]

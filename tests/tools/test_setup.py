@@ -36,7 +36,7 @@ UV = """case $2 in
     [[ "$*" != *"${UNREACHABLE:-nothing}"* ]] || exit 1
     [[ "$*" != *--target* ]] || exit 0
     if [[ "$*" = *--require-hashes* ]]; then echo "$packages" >>requested; else echo "$packages" >>unhashed; fi ;;
-  freeze) printf '%s\\n' numpy==2 nvidia-nccl-cu13==2 torch==2 ;;
+  freeze) printf '%s\\n' numpy==2 nvidia-nccl-cu12==2 torch==2 ;;
   uninstall) echo "${*:6}" >removed ;;
 esac"""
 UNAME = 'if [ "$1" = -s ]; then echo "${SYSTEM% *}"; else echo "$SYSTEM"; fi'
@@ -82,7 +82,7 @@ def run_make(folder: Path, *words: str, **variables: str) -> subprocess.Complete
     if not (folder / "Makefile").exists():
         shutil.copytree(CHECKOUT / "tools", folder / "tools")
         shutil.copytree(CHECKOUT / "experiments" / "profiles", folder / "experiments" / "profiles")
-        for name in ("Makefile", "requirements.lock", "pyproject.toml"):
+        for name in ("Makefile", ".python-version", "requirements.lock", "pyproject.toml"):
             shutil.copy(CHECKOUT / name, folder)
     for log in ("requested", "unhashed", "removed"):
         (folder / log).write_text("")
@@ -90,7 +90,7 @@ def run_make(folder: Path, *words: str, **variables: str) -> subprocess.Complete
     for name, body in {"python": "", "harness": "", "uv": UV, "uname": UNAME}.items():
         write_program(programs / name, body)
     # A conda that fails keeps the scripts from calling apt-get.
-    environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_PYTHON": "true", "HARNESS_CONDA": "false"}
+    environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_CONDA": "false"}
     environment["SYSTEM"] = PC
     command = ["make", *words]
     return subprocess.run(command, cwd=folder, env=environment | variables, capture_output=True, text=True, check=False)
@@ -110,8 +110,8 @@ def requested_cuda(folder: Path, system: str = PC) -> list[str]:
 @pytest.mark.parametrize(
     ("system", "choice", "cuda"),
     [
-        (PC, "cuda", ["12"]),
-        (PC, "newest", ["13"]),
+        (PC, "cuda", ["13"]),
+        (PC, "cuda12", ["12"]),
         (ARM_SERVER, "cuda", ["13"]),
         (ARM_SERVER, "cpu", []),
         (MAC, "", []),
@@ -146,14 +146,14 @@ def installed_build(folder: Path) -> str:
     [
         ("setup", "", "cpu"),
         ("table5b PROFILE=cpu-evening RAY_ADDRESS=local", "", "cpu"),
-        ("setup", "nvidia-smi", "cuda12"),
-        ("setup", "sbatch", "cuda12"),
-        ("setup", "qsub", "cuda12"),
-        ("table5b RAY_ADDRESS=head:6379", "", "cuda12"),
-        (f"setup HARNESS_SITE={CHECKOUT}/cluster/sites/onprem.yaml", "", "cuda12"),
-        ("table5b PROFILE=imagenet", "", "cuda12"),
-        ("table5b PROFILE=mine.yaml", "", "cuda12"),
-        ("accept", "", "cuda12"),
+        ("setup", "nvidia-smi", "cuda13"),
+        ("setup", "sbatch", "cuda13"),
+        ("setup", "qsub", "cuda13"),
+        ("table5b RAY_ADDRESS=head:6379", "", "cuda13"),
+        (f"setup HARNESS_SITE={CHECKOUT}/cluster/sites/onprem.yaml", "", "cuda13"),
+        ("table5b PROFILE=imagenet", "", "cuda13"),
+        ("table5b PROFILE=mine.yaml", "", "cuda13"),
+        ("accept", "", "cuda13"),
         ("accept-imagenette", "", "cpu"),
     ],
 )
@@ -163,7 +163,7 @@ def test_cuda_is_downloaded_only_if_gpus_may_be_used(tmp_path: Path, words: str,
     ended = run_make(tmp_path, *words.split())
     assert ended.returncode == 0, ended.stderr
     assert installed_build(tmp_path) == build
-    assert requested_cuda(tmp_path) == ([] if build == "cpu" else ["12"])
+    assert requested_cuda(tmp_path) == ([] if build == "cpu" else ["13"])
 
 
 def set_up_with_real_uv(folder: Path, **variables: str) -> list[str]:
@@ -209,7 +209,7 @@ def test_a_laptop_gets_the_cpu_build_from_an_index(tmp_path: Path) -> None:
 def test_a_cpu_build_that_cannot_be_imported_is_replaced(tmp_path: Path) -> None:
     settings = write_cpu_index(tmp_path / "index", code="raise ImportError('libgomp')")
     assert set_up_with_real_uv(tmp_path, UV_CONFIG_FILE=settings) == []
-    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda12", ["12"])
+    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda13", ["13"])
     assert "libgomp" in (tmp_path / ".venv" / "torch.log").read_text()
 
 
@@ -221,10 +221,10 @@ def test_a_laptop_that_reaches_only_pypi_gets_the_cuda_build(tmp_path: Path, ind
         if index == "never answers":
             proxy.listen()
         assert set_up_with_real_uv(tmp_path, HTTPS_PROXY=f"http://127.0.0.1:{proxy.getsockname()[1]}") == []
-    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda12", ["12"])
+    assert (installed_build(tmp_path), requested_cuda(tmp_path)) == ("cuda13", ["13"])
 
 
-@pytest.mark.parametrize(("before", "after"), [("cpu", "cuda12"), ("newest", "newest")])
+@pytest.mark.parametrize(("before", "after"), [("cpu", "cuda13"), ("cuda12", "cuda12")])
 def test_asking_for_cuda_replaces_only_the_cpu_build(tmp_path: Path, before: str, after: str) -> None:
     run_make(tmp_path, "setup", HARNESS_TORCH=before)
     run_make(tmp_path, "setup", HARNESS_TORCH="cuda")
@@ -239,13 +239,13 @@ def test_a_mac_gets_neither_ffcv_nor_opencv(tmp_path: Path) -> None:
 
 
 def test_a_chosen_torch_is_kept_until_another_is_chosen(tmp_path: Path) -> None:
-    run_make(tmp_path, "setup", HARNESS_TORCH="newest")
-    run_make(tmp_path, "setup")
-    assert requested_cuda(tmp_path) == ["13"]
-    assert not (tmp_path / "removed").read_text()
     run_make(tmp_path, "setup", HARNESS_TORCH="cuda12")
+    run_make(tmp_path, "setup")
     assert requested_cuda(tmp_path) == ["12"]
-    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
+    assert not (tmp_path / "removed").read_text()
+    run_make(tmp_path, "setup", HARNESS_TORCH="cuda13")
+    assert requested_cuda(tmp_path) == ["13"]
+    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu12", "torch"]
 
 
 @pytest.mark.parametrize(
@@ -256,18 +256,18 @@ def test_a_chosen_torch_is_kept_until_another_is_chosen(tmp_path: Path) -> None:
 def test_an_unavailable_torch_leaves_the_environment_intact(
     tmp_path: Path, choice: str, variables: dict[str, str]
 ) -> None:
-    run_make(tmp_path, "setup", HARNESS_TORCH="newest")
+    run_make(tmp_path, "setup", HARNESS_TORCH="cuda13")
     ended = run_make(tmp_path, "setup", HARNESS_TORCH=choice, **variables)
     assert ended.returncode == 2
     assert mentions(ended.stderr, f"HARNESS_TORCH={choice}")
     assert not (tmp_path / "removed").read_text()
     assert (tmp_path / ".venv" / "ready").exists()
-    assert installed_build(tmp_path) == "newest"
+    assert installed_build(tmp_path) == "cuda13"
 
 
-def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:
-    run_make(tmp_path, "setup", HARNESS_TORCH="newest")
-    own = (CHECKOUT / "tools" / "torch" / "newest.txt").read_text()
+def test_the_torch_for_cuda_12_is_allowed_and_has_hashes(tmp_path: Path) -> None:
+    run_make(tmp_path, "setup", HARNESS_TORCH="cuda12")
+    own = (CHECKOUT / "tools" / "torch" / "cuda12.txt").read_text()
     _, found, shared = (tmp_path / "requested").read_text().partition(own)
     assert found
     assert not set(re.findall(r"^\S+==", own, re.MULTILINE)) & set(re.findall(r"^\S+==", shared, re.MULTILINE))
@@ -276,6 +276,17 @@ def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:
     for line in tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]:
         wanted = Requirement(line)
         assert wanted.specifier.contains(str(pinned[wanted.name]).removeprefix("==")), line
+
+
+def test_an_environment_of_another_python_version_is_refused(tmp_path: Path) -> None:
+    run_make(tmp_path, "help")  # copies the files
+    (tmp_path / ".venv/bin/python").unlink()
+    (tmp_path / ".venv/bin/python").symlink_to(sys.executable)
+    (tmp_path / ".python-version").write_text("3.1\n")
+    ended = run_make(tmp_path, "setup")
+    assert ended.returncode == 2
+    assert mentions(ended.stderr, ".venv", "3.1")
+    assert not (tmp_path / "requested").read_text()
 
 
 def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -334,7 +334,7 @@ def test_a_logistic_regression_equals_scikit_learns(
 
 def fit_classifier(features: np.ndarray, labels: np.ndarray, strength: float) -> tuple[LogisticRegression, float]:
     """Return the classifier that minimises the sum of the losses plus strength / 2 |W|^2, and this minimum."""
-    classifier = LogisticRegression(C=1 / strength, solver="newton-cg", tol=1e-8).fit(features, labels)
+    classifier = LogisticRegression(alpha=strength, solver="newton-cg", tol=1e-8).fit(features, labels)
     losses = log_loss(labels, classifier.predict_proba(features), normalize=False)
     return classifier, losses + strength / 2 * np.square(classifier.coef_).sum()
 

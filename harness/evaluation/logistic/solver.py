@@ -117,7 +117,7 @@ class SoftmaxRegression:
         iterations = 0
         for _ in range(MAX_ROUNDS):
             tolerance = TOLERANCE * objective / 2  # the objective will fall
-            model = LogisticRegression(C=1 / rescaled, tol=tolerance, max_iter=MAX_ITERATIONS - iterations)
+            model = LogisticRegression(alpha=rescaled, tol=tolerance, max_iter=MAX_ITERATIONS - iterations)
             iterations += self._improve(model, scaled, weight, bias)
             objective, gradient = self._measure(scaled, rescaled, weight, bias)
             converged = float(gradient.abs().max()) <= max(TOLERANCE * objective, RESOLUTION * math.sqrt(objective))
@@ -145,7 +145,7 @@ class SoftmaxRegression:
         model.coef_, model.intercept_ = weight[present], bias[present]
         rows = features.new_ones(1)
         if len(model.coef_) == 2:  # scikit-learn fits only the difference of two classes, which has twice the penalty
-            model.C *= 2
+            model.alpha /= 2
             model.coef_ = model.coef_.diff(dim=0)
             model.intercept_ = model.intercept_.diff()
             rows = features.new_tensor([-0.5, 0.5])

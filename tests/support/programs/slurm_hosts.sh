@@ -18,8 +18,9 @@ build() {
     echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/fast"
     install /dev/stdin "$root/usr/sbin/policy-rc.d" <<<$'#!/bin/sh\nexit 101' # packages start no daemons
     online root 'DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends slurmctld slurmd slurm-client \
-      munge moosefs-{master,chunkserver,client} git make python3 python3-venv procps iproute2 tini &&
+      munge moosefs-{master,chunkserver,client} git make procps iproute2 tini &&
       useradd --create-home --shell /bin/bash researcher && mkdir /shared'
+    bash "$(dirname "$0")/../../../tools/add_python.sh" "$root"
     touch "$folder/built"
   fi
   echo 127.0.0.1 localhost >"$root/etc/hosts"
