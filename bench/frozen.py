@@ -5,8 +5,6 @@ compared. Each side has its own process, because the harness's setting of malloc
 take turns and are timed by CPU time, so that other work on the machine affects both alike.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

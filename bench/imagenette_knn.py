@@ -5,8 +5,6 @@
 The images are read by torchvision from the original folders, so this checks our decoding, resizing and voting.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -8,8 +8,6 @@ of several rounds. The results for one core are images per CPU second, which har
 results for all cores are images per second of wall time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

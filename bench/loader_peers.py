@@ -6,8 +6,6 @@ as a line of JSON: the number of images, the wall time, and the CPU seconds of t
 is started by bench/loader.py. All data loaders get the same images in the same order, in batches of 64.
 """
 
-from __future__ import annotations
-
 import ctypes
 import ctypes.util
 import io

@@ -6,8 +6,6 @@ not compiled counts as one kernel. The time of a kernel is either the time for i
 operations, whichever is longer, at speeds that a GPU reaches in practice.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import copy

@@ -1,7 +1,5 @@
 """Measure training steps for `bench/step.py`, on JPEGs that are read from a file, decoded, cropped and augmented."""
 
-from __future__ import annotations
-
 import io
 import tempfile
 import time

@@ -8,8 +8,6 @@ What remains is Python, the compiler's guards, autograd, and the dispatch of ope
 launch the kernels and collectives inside the graphs. On a CPU, operators for lists handle each tensor separately.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Callable

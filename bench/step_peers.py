@@ -1,7 +1,5 @@
 """BYOL's training step in lightly and in plain PyTorch, for comparison in `bench/step.py`."""
 
-from __future__ import annotations
-
 import copy
 import sys
 from collections.abc import Callable

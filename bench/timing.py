@@ -1,7 +1,5 @@
 """Time steps on a CPU or a GPU; several steps take turns, so that other load on the machine affects all equally."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

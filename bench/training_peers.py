@@ -5,8 +5,6 @@ weights, augmentations, heads, losses, LARS and schedules are the libraries' own
 which take half of the time. docs/results/README.md has the commands that train and evaluate, and the results.
 """
 
-from __future__ import annotations
-
 import argparse
 import copy
 import io

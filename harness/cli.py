@@ -6,8 +6,6 @@ function that receives them.
 Exit codes: 0 for success, 1 if a run or check failed or a dataset is missing, 2 for an error that the user has to fix.
 """
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import errno

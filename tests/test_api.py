@@ -1,7 +1,5 @@
 """Test the functions for notebooks on finished runs that an earlier version wrote, and run the documented examples."""
 
-from __future__ import annotations
-
 import io
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Test the command line: exit codes, one-line errors, and which libraries `harness plan` imports."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

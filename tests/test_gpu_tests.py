@@ -1,7 +1,5 @@
 """Run the tests marked `gpu` on the mock CUDA runtime, in a separate process that loads the mock first."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

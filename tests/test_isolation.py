@@ -1,7 +1,5 @@
 """Check that the tests touch neither the outputs in the user's checkout nor the folders that the user has set."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

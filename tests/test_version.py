@@ -1,7 +1,5 @@
 """Test that the files which have to repeat the version agree with harness/core/version.py."""
 
-from __future__ import annotations
-
 import re
 
 import yaml

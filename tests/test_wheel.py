@@ -1,7 +1,5 @@
 """Test the wheel and the source archive: they contain all that commands need to work without a checkout."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

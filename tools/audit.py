@@ -5,8 +5,6 @@ package as unknown and succeeds. If no package could be checked, this script pri
 `make check` works offline.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys
@@ -43,7 +41,7 @@ def run_pip_audit() -> list[dict[str, Any]]:
     try:
         process = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
         packages: list[dict[str, Any]] = json.loads(process.stdout)["dependencies"]
-    except (subprocess.TimeoutExpired, ValueError):
+    except subprocess.TimeoutExpired, ValueError:
         return []
     return packages
 

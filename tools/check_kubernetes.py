@@ -1,7 +1,5 @@
 """Check the objects and pod templates in cluster/kubernetes strictly, because an API server may drop a misspelt key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import kubernetes_validate

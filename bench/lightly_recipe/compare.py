@@ -11,8 +11,6 @@ The protocol was fixed before the first run:
   An interval that excludes zero is investigated as a bug, whichever side is ahead. No run is repeated or left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

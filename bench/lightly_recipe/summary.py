@@ -1,7 +1,5 @@
 """Print the outcome of compare.py's runs, and plot their accuracy against their CPU time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pandas as pd

@@ -3,8 +3,6 @@
 After each epoch, it saves the encoder with the CPU time so far, and the part of it that went into augmentation.
 """
 
-from __future__ import annotations
-
 import argparse
 import copy
 import io

@@ -1,7 +1,5 @@
 """`harness accept-code`: keep results after an edit to the harness that does not affect them."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`harness config`: list the settings of a recipe or of this site; trust a folder."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from argparse import ArgumentParser

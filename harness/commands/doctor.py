@@ -1,7 +1,5 @@
 """`harness doctor`: check whether this machine or cluster can run the requested tables."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from collections import Counter
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """`harness explain`: show which runs produced a number."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from dataclasses import asdict
 from typing import Any

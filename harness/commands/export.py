@@ -1,7 +1,5 @@
 """`harness export`: write an encoder for other projects, or all results, to a file."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from pathlib import Path
 

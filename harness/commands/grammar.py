@@ -1,7 +1,5 @@
 """The targets and options shared by `run`, `plan`, `smoke-test`, `doctor`, `status`, `report` and `accept-code`."""
 
-from __future__ import annotations
-
 import os
 from argparse import SUPPRESS, Action, ArgumentError, ArgumentParser, BooleanOptionalAction, Namespace
 from collections.abc import Callable, Mapping
@@ -102,7 +100,8 @@ def _open_group(parser: ArgumentParser, is_listed: bool, title: str, about: str 
     """Return a function that adds an option to a new group, which the help may leave out."""
     if is_listed:
         return parser.add_argument_group(title, about).add_argument
-    return lambda name, **options: parser.add_argument(name, **options | {"help": SUPPRESS})
+    hidden: dict[str, Any] = {"help": SUPPRESS}
+    return lambda name, **options: parser.add_argument(name, **options | hidden)
 
 
 def _add_training_options(parser: ArgumentParser, is_listed: bool) -> None:

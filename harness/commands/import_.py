@@ -1,7 +1,5 @@
 """`harness import`: store an encoder from another project under a name, so that tables can evaluate it."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from typing import Any
 

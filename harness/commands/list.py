@@ -1,7 +1,5 @@
 """`harness list`: describe each method, table, figure, recipe, profile and saved experiment in one line."""
 
-from __future__ import annotations
-
 import ast
 import shutil
 import sys

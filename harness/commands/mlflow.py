@@ -1,7 +1,5 @@
 """`harness mlflow`: send the runs to MLflow, or show them in its web interface."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

@@ -1,7 +1,5 @@
 """Print the output of commands: lines of text, JSON, and aligned columns of numbers."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """`harness plan`: show which runs are missing, and what they cost."""
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

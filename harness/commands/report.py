@@ -1,7 +1,5 @@
 """`harness report`: write tables and figures, or a PDF report, from finished runs."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`harness run` and its aliases `sweep`, `search` and `evaluate`: start the missing runs, then write the report."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from argparse import ArgumentParser

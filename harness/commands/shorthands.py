@@ -1,7 +1,5 @@
 """Translate the conventions of other training scripts, such as `pretrain` and `--epochs 5`, into our arguments."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

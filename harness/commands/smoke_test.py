@@ -1,7 +1,5 @@
 """`harness smoke-test`: run each type of run for a few steps, and report problems."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`harness status`: list the recent experiments, or show the progress of the runs of one."""
 
-from __future__ import annotations
-
 import time
 from argparse import ArgumentParser
 from dataclasses import asdict

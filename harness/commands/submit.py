@@ -1,7 +1,5 @@
 """`--submit`: validate a command on a login node, and queue it as a SLURM job."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from argparse import SUPPRESS, Action, ArgumentParser, Namespace

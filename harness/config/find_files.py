@@ -3,8 +3,6 @@
 An ambiguous name, such as a folder that is named like a dataset, is an error that shows how to spell each meaning.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

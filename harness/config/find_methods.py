@@ -1,7 +1,5 @@
 """Find methods and evaluations by the short names that commands accept, such as `dino` and `knn`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Record where a value is stated: on a line of a file, or in an option."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

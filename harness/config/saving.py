@@ -3,8 +3,6 @@
 Results are stored by run key, so an experiment that extends another one shares its finished runs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

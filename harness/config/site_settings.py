@@ -1,7 +1,5 @@
 """Read the settings that everyone on a machine or cluster shares, from environment variables and a file."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, replace

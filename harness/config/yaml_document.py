@@ -1,14 +1,12 @@
 """Read a YAML file as plain data, together with the line number of each value, and the values of an option."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
@@ -16,8 +14,6 @@ from harness.core.errors import ConfigError, first_line
 from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
-
-T = TypeVar("T")
 
 # the largest allowed number of values in a file; values that are used again through an alias count each time
 _MAX_VALUES = 100_000
@@ -106,7 +102,7 @@ def parse_option_values(text: str, option: str, key: str) -> list[Any]:
     raise ConfigError(f"{option} {key}={text}: must be values separated by commas")
 
 
-def document_to_dataclass(cls: type[T], document: YamlDocument) -> T:
+def document_to_dataclass[T](cls: type[T], document: YamlDocument) -> T:
     """Convert the content of a YAML file to a dataclass; errors name the file and line."""
     try:
         return from_dict(cls, document.data)
@@ -187,7 +183,7 @@ class _NodeConverter:
             return node.value
         try:
             value = self._loader.construct_object(node)
-        except (LookupError, ValueError):  # the text does not fit its tag, as in `!!bool x`
+        except LookupError, ValueError:  # the text does not fit its tag, as in `!!bool x`
             raise self._error(node, f"{key}: cannot read '{node.value}'; quote it if it is text") from None
         if isinstance(value, float) and not math.isfinite(value):
             raise self._error(node, f"{key}: must be a finite number, not {node.value}")

@@ -3,8 +3,6 @@
 This is not in custom_code.py, which every command imports, because unittest.mock is slow to import.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ torch uses /tmp/torchinductor_$USER, whoever has created it. Our cache is in the
 home directory may be on NFS, read-only, under a quota or missing. Each node therefore has its own cache.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

@@ -4,8 +4,6 @@ The *code* of such a file is its content, followed by one comment with the modul
 from editable packages or from PYTHONPATH. Whatever hashes or copies the code therefore includes these modules.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import importlib
@@ -342,7 +340,7 @@ def hash_code(code: bytes) -> str:
 def _hash_module(source: bytes) -> str:
     try:
         return hash_syntax(source)
-    except (SyntaxError, ValueError, RecursionError):  # it is reported with its line when the module is used
+    except SyntaxError, ValueError, RecursionError:  # it is reported with its line when the module is used
         return hashlib.sha256(source).hexdigest()
 
 

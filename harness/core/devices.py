@@ -1,7 +1,5 @@
 """Find out what the device for training can do, so that other modules need not distinguish types of devices."""
 
-from __future__ import annotations
-
 import functools
 import math
 import os

@@ -4,8 +4,6 @@ It uses Python's signal handlers, because a sweep must disconnect from Ray in it
 raise an exception in this thread.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Errors that the user can fix, each with a problem and a remedy."""
 
-from __future__ import annotations
-
 import errno
 
 GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised

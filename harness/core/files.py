@@ -10,8 +10,6 @@ another host may write is looked for in this list first.
 Writing: a file is written under a temporary name and then renamed, so that readers never see a part of it.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os
@@ -23,11 +21,9 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 from harness.core.errors import ConfigError, is_disk_full
-
-Result = TypeVar("Result")
 
 RETRY_PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0)
 # After waiting in vain, a process does not wait again for so long, or a report would wait for each of its runs.
@@ -69,7 +65,7 @@ def is_storage_failure(error: BaseException) -> bool:
     return isinstance(error, OSError) and bool(error.errno) and error.errno not in _ANSWERS
 
 
-def retry_read(read: Callable[[], Result], path: Path | str) -> Result:
+def retry_read[Result](read: Callable[[], Result], path: Path | str) -> Result:
     """Return `read()`, which reads `path`; call it again after a pause if the storage fails.
 
     If the failure lasts, raise its OSError, even if `read` has turned it into an error that speaks of damage.
@@ -136,7 +132,7 @@ def is_listed(path: Path) -> bool:
     """Return whether a folder lists a name, without asking for the name, whose absence this host would remember."""
     try:
         return path.name in os.listdir(path.parent)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except PermissionError:  # a folder that may not be listed may still be entered
         return os.path.lexists(path)

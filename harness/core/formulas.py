@@ -1,7 +1,5 @@
 """Show the LaTeX in labels and captions where there is no LaTeX: on a terminal, in Markdown, HTML and figures."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from itertools import groupby

@@ -8,8 +8,6 @@ A type such as `Annotated[float, Bounds(above=0)]` limits the values of a field.
 converted value and its key, and raises StructureError if the value is wrong.
 """
 
-from __future__ import annotations
-
 import difflib
 import functools
 import math
@@ -18,9 +16,8 @@ import sys
 import types
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields, is_dataclass
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
-T = TypeVar("T")
 _Convert = Callable[[object, str], Any]  # converts a value; the text is the dotted path of the value
 _COMPARISONS = {"at_least": operator.ge, "above": operator.gt, "at_most": operator.le, "below": operator.lt}
 
@@ -71,7 +68,7 @@ def typed_keys(**hints: Any) -> Callable[[Mapping[str, Any], str], None]:
     return check
 
 
-def from_dict(cls: type[T], data: object, key: str = "", bounded: bool = True) -> T:
+def from_dict[T](cls: type[T], data: object, key: str = "", bounded: bool = True) -> T:
     """Convert `data` to the dataclass `cls`; `key` is the dotted path of `data` in its file, for error messages.
 
     Unless `bounded`, the annotations of fields are ignored.

@@ -1,7 +1,5 @@
 """Tell the SLURM job script that this allocation has saved work; it stops requeueing a job that saves none."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

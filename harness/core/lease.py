@@ -5,8 +5,6 @@ with their own clock. A frozen process can be mistaken for a dead one; tracking/
 mistake costs time, but never a result.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import json
@@ -94,7 +92,7 @@ def _process_start_time(pid: int) -> str:
         # the name of the program, in parentheses, may contain spaces; the start time is the 20th field after it
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         return "ended" if fields[0] == "Z" else fields[19]  # in a container, nobody may ever collect a zombie
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return ""
 
 
@@ -127,7 +125,7 @@ def read_lease(folder: Path) -> LeaseOwner | None:
     """Return the process that wrote the lease in a folder; None if there is no lease, or if it is unreadable."""
     try:
         return LeaseOwner(**json.loads((folder / LEASE_FILE).read_text(encoding="utf-8")))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
 
 
@@ -188,7 +186,7 @@ def _has_job_ended(job: str, _period: float) -> bool:
     command = ["squeue", "--noheader", "--states=all", f"--jobs={job}", "--format=%A %T"]
     try:
         answer = subprocess.run(command, capture_output=True, text=True, check=True, timeout=SQUEUE_TIMEOUT_SECONDS)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     # the id of one job of an array also lists the other jobs
     return any(f"{job} {state}" in answer.stdout.splitlines() for state in ENDED_JOB_STATES)
@@ -208,7 +206,7 @@ def last_heartbeat_ns(folder: Path) -> int | None:
     try:
         with retry_read(lambda: (folder / LEASE_FILE).open("rb"), folder) as file:
             return os.fstat(file.fileno()).st_mtime_ns
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except PermissionError:  # this user cannot read the lease, so it counts as renewed just now
         return time.time_ns()

@@ -1,7 +1,5 @@
 """Work in threads: apply a function to items and yield the results in their order, or start a single call."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import deque
@@ -9,10 +7,6 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 # number of results that are computed in advance for each thread, so that other threads continue while one processes a
 # large image
@@ -35,16 +29,16 @@ def usable_cores() -> int:
     return cores
 
 
-def parallel_map(work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
+def parallel_map[Item, Result](work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
     """Apply `work` to each item, with one thread for each core, and yield the results in the order of the items."""
     threads = usable_cores()
     with ThreadPoolExecutor(threads, thread_name_prefix="images") as pool:
         yield from map_in_order(pool, work, items, PREFETCH_PER_THREAD * threads)
 
 
-def map_in_order(
+def map_in_order[Item, Result](
     pool: ThreadPoolExecutor, work: Callable[[Item], Result], items: Iterable[Item], ahead: int
-) -> Generator[Result, None, None]:
+) -> Generator[Result]:
     """Yield `work(item)` for each item, in order; threads of the pool compute up to `ahead` results in advance."""
     waiting: deque[Future[Result]] = deque()
     try:
@@ -59,7 +53,7 @@ def map_in_order(
             job.cancel()
 
 
-def start_daemon_call(function: Callable[[], Result], name: str) -> Future[Result]:
+def start_daemon_call[Result](function: Callable[[], Result], name: str) -> Future[Result]:
     """Call a function in a daemon thread; Python would wait for an executor's threads at exit."""
     future: Future[Result] = Future()
 

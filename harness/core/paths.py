@@ -13,8 +13,6 @@ start Python in this way. In a downloaded folder, they would execute a file such
 folder is kept off the module path and the library path of the processes that the harness starts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -4,8 +4,6 @@ In a folder such as /tmp, another user can create any name that they can predict
 random letters, and are found again by their prefix, owner and mode.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Show a progress bar on a terminal, and elsewhere a line of text from time to time."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Each name that a pickle may use is mapped to a substitute: a class or function o
 numpy's functions are never used, because they can be made to build an array of objects from raw pointers.
 """
 
-from __future__ import annotations
-
 import pickle
 import re
 from collections.abc import Mapping

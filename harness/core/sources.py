@@ -1,7 +1,5 @@
 """Keep the package's source files as they were when this process started."""
 
-from __future__ import annotations
-
 import os
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Print text for people, without passwords and control characters, and format lists, durations and sizes."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 Scores are in percent: accuracies, or the average precision if images may have several classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from fractions import Fraction
 from typing import Protocol

@@ -1,15 +1,13 @@
 """Train an encoder together with new layers: what fine-tuning, segmentation, detection and depth share."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import numpy as np
 from torch import nn
 
-from harness.data.loading.dense import DenseLoader, ExampleT, Transform
+from harness.data.loading.dense import DenseLoader, Transform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Method, Outputs
@@ -21,12 +19,10 @@ from harness.training.method_task import MethodTask
 from harness.training.precision import run_precision
 from harness.training.state import TrainingState
 
-N = TypeVar("N", bound=nn.Module)
-
 SCORE_BATCH = 16  # images with masks, boxes or depths
 
 
-class FinetuneTask(MethodTask, ABC, Generic[N]):
+class FinetuneTask[N: nn.Module](MethodTask, ABC):
     """Trains `network` with SGD; `method` holds this network and defines its loss."""
 
     def __init__(
@@ -64,7 +60,7 @@ class FinetuneTask(MethodTask, ABC, Generic[N]):
         self.state.load_state_dict(state)
 
 
-class NetworkMethod(Method, Generic[N]):
+class NetworkMethod[N: nn.Module](Method):
     """Trains one network; a subclass defines the loss."""
 
     def __init__(self, network: N) -> None:
@@ -72,7 +68,7 @@ class NetworkMethod(Method, Generic[N]):
         self.network = network
 
 
-class DenseTask(FinetuneTask[N]):
+class DenseTask[N: nn.Module](FinetuneTask[N]):
     """Trains a network on masks, boxes or depths."""
 
     def __init__(
@@ -89,7 +85,7 @@ class DenseTask(FinetuneTask[N]):
         method.network.to(ranks.device).train()
         super().__init__(spec, feed, method.network, method, int(spec.updates), ranks)
 
-    def scored_batches(self, split: str, transform: Transform[ExampleT]) -> Iterator[list[ExampleT]]:
+    def scored_batches[ExampleT](self, split: str, transform: Transform[ExampleT]) -> Iterator[list[ExampleT]]:
         """Yield this process's images of a split, of which it has every n-th; the network is in eval mode meanwhile."""
         plan = self.ranks.plan
         loader = DenseLoader(self.dataset, split, self.ranks.threads)

@@ -1,7 +1,5 @@
 """Compute features with a frozen encoder as fast as its device allows; bench/frozen.py measures the gain on a CPU."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 

@@ -1,7 +1,5 @@
 """Draw a few images with their views, and with their nearest neighbours before and after pretraining."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping, Sequence
 from contextlib import closing

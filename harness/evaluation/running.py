@@ -9,8 +9,6 @@ Its run.py has `execute(run, spec)`, which returns an `EvaluationResult`. Some k
 - `load_frozen_encoder(run, spec)` and `build_probe(run, spec, encoder)`, if its spec has `shared_features`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from importlib import import_module

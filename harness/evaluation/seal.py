@@ -1,18 +1,13 @@
 """Let an evaluation use the test split only after it has recorded the best candidate, and only for this candidate."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from harness.core.files import path_exists, read_file, write_durably
 from harness.specs.kinds import get_metric
-
-T = TypeVar("T")
 
 
 class SealError(RuntimeError):
@@ -75,7 +70,7 @@ class Seal:
         entry: dict[str, object] = json.loads(read_file(self._path))
         return entry
 
-    def open(self, candidate: str, test: Callable[[], T]) -> T:
+    def open[T](self, candidate: str, test: Callable[[], T]) -> T:
         """Call `test` and return its result if `candidate` is the recorded choice; otherwise raise SealError."""
         choice = self.read_choice()
         if choice is None:

@@ -1,11 +1,9 @@
 """Choose the best candidate on the validation split, test it through the seal, and flag a choice at a grid's edge."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.core.errors import ConfigError, CustomCodeError
 from harness.evaluation.seal import Seal, Selection
@@ -14,8 +12,6 @@ from harness.specs.choice import CandidateSpec, ChoiceSpec
 from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import GRID_EDGE_FLAG
 from harness.training.distributed import Ranks
-
-T = TypeVar("T")
 
 # The learning rate and the settings that regularise, as the names of candidates state them: `learning_rate=0.1`.
 _SETTING = re.compile(r"\b(learning_rate|weight_decay|lambda|neighbours)=([^,]+)")
@@ -95,7 +91,7 @@ def choose_and_test(
     return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
 
-def choose_by_main_score(
+def choose_by_main_score[T](
     config: EvaluationConfig,
     data: EvaluationData,
     tried: Mapping[str, T],

@@ -3,8 +3,6 @@
 The trivial baseline gives the same answer for every image, such as the most frequent classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from functools import cache, partial
@@ -12,7 +10,7 @@ from functools import cache, partial
 import numpy as np
 import torch
 
-from harness.data.loading.dense import DenseLoader, ExampleT, Transform
+from harness.data.loading.dense import DenseLoader, Transform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.classification import TOP_K, map11, present_classes, read_flags
 from harness.evaluation.running import import_runner
@@ -59,7 +57,7 @@ def score_trivial_baseline(spec: RunSpec, dataset: Dataset, split: str, threads:
     return accuracies | {"mean_per_class": 100 / int(np.count_nonzero(images))}
 
 
-def read_examples(
+def read_examples[ExampleT](
     dataset: Dataset, split: str, transform: Transform[ExampleT], threads: int, most: int | None = None
 ) -> Iterator[ExampleT]:
     """Yield the transformed images of a split: all of them, or at most `most` that are evenly spaced."""

@@ -1,7 +1,5 @@
 """Count the work of an evaluation in all its phases, and predict from its speed how long the rest will take."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace

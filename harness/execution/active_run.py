@@ -1,7 +1,5 @@
 """Hold the state of a run that is being executed, from the start of its attempt to its final record."""
 
-from __future__ import annotations
-
 import math
 import platform
 import shutil
@@ -286,7 +284,7 @@ def list_package_versions(store: RunsFolder, spec: Spec) -> list[str]:
     """Return the installed packages that a run's method, transform and encoder import, such as `einops==0.8.0`."""
     try:
         modules = _list_modules(store, spec)
-    except (FileNotFoundError, UserError):  # the run needs the same files, and records why it fails
+    except FileNotFoundError, UserError:  # the run needs the same files, and records why it fails
         return []
     return [f"{name}=={version}" for name, version in find_versions(frozenset(modules)).items()]
 

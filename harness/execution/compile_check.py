@@ -6,8 +6,6 @@ colour augmentation in the same way. Its verdict is a file in HARNESS_HOME, whic
 compiled code (compiled_runs.py), type of GPU and version of torch.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 from dataclasses import replace

@@ -5,8 +5,6 @@ their dataset therefore share one check (compile_check.py). So do runs that diff
 in the depth and width of one of our ResNets: their kernels do the same operations on more or fewer numbers.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Hold the settings that say how and where a run is executed, which are no part of its spec or its key."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tell a run that has diverged from a run on a faulty GPU, before the divergence becomes a final result."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import time

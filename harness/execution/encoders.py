@@ -1,7 +1,5 @@
 """Build the encoder or the whole method that a spec describes, and load its weights."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

@@ -1,7 +1,5 @@
 """Execute an evaluation: give the run.py of its kind a `Run`, and make a record of what it returns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace

@@ -8,8 +8,6 @@ A method that fails on few images may be right, such as one that whitens its bat
 handles quickly. If that is still not the run's batch size, only its shapes are checked, and its first step decides.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import pickle

@@ -1,7 +1,5 @@
 """Run pretraining: train an encoder with its method, evaluate it online, and save the encoder and the method."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

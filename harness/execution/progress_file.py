@@ -1,7 +1,5 @@
 """Read progress.json, in which a run says how far it has come; this needs no torch."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

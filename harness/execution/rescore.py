@@ -4,8 +4,6 @@ This begins no attempt, because the encoder and its evaluations must stay valid 
 is replaced, atomically. Two commands that rescore a run at the same time compute the same scores.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

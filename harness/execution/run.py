@@ -4,8 +4,6 @@ Linear evaluations with the same encoder and the same batches are trained togeth
 are computed only once. Such runs form a *group*, which its first run leads; this does not change any result.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time
@@ -74,7 +72,7 @@ def execute_run(
     with log.copy_output():
         try:
             return _start_and_execute(key, context, other_keys, stop_requested, log)
-        except (RunBusyError, Stopped):
+        except RunBusyError, Stopped:
             raise
         except Exception:
             log.write(traceback.format_exc())
@@ -147,7 +145,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
                 else:
                     ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record
-    except (TakenOverError, Stopped, FaultyGpuError):
+    except TakenOverError, Stopped, FaultyGpuError:
         raise
     except Exception as error:
         reason = _disk_full_error(group[0].store) if is_disk_full(error) else error
@@ -193,7 +191,7 @@ def _blame_custom_code(store: RunsFolder) -> Iterator[None]:
     """Raise CustomCodeError for a mistake in any code whose copy lies in the runs, such as an encoder's `forward`."""
     try:
         yield
-    except (UserError, BdbQuit, torch.distributed.DistError):
+    except UserError, BdbQuit, torch.distributed.DistError:
         raise
     except Exception as error:
         stack = traceback.extract_tb(error.__traceback__)
@@ -239,7 +237,7 @@ def _can_join(leader: ActiveRun, key: str) -> bool:
         if record is not None and record.state in FINISHED_STATES:
             return False
         step = 0 if record is None else _resume_step(store.attempt_folder(key))
-    except (RecordError, DataError):  # the user has to look at this run's files first
+    except RecordError, DataError:  # the user has to look at this run's files first
         return False
     return step == _resume_step(leader.folder) and spec.shared_features == leader.spec.shared_features
 

@@ -4,8 +4,6 @@ A dataset is opened by its name, and somebody may prepare other images under thi
 file is copied when a run first reads it, and later runs on the node use the same copy.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Write the metrics and progress of a run to its folder, and tell it when to stop; in a smoke test, time it too."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

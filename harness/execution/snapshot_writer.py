@@ -1,7 +1,5 @@
 """Save the encoder of a pretraining run after the epochs that `--snapshot-every` has requested."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ The names are MLflow's. Its own monitor is not used, because workers do not impo
 log, because they differ in every repetition of a run.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

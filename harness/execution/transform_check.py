@@ -1,7 +1,5 @@
 """Try a custom transform on a few images before training, to check its views and its random numbers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch
@@ -40,7 +38,7 @@ def _check_repeatable(transform: CustomTransform, image: Image.Image) -> None:
         second = transform.make_views(image, epoch, 0)
         if not all(view.isfinite().all() for view in first):
             raise CustomCodeError(f"{transform.path}: the transform returns NaN or infinity", "check its divisions")
-        if not all(map(torch.equal, first, second)):
+        if not all(map(torch.equal, first, second, strict=True)):
             raise CustomCodeError(
                 f"{transform.path}: the transform gives different views for the same seed, so a run cannot be resumed",
                 "keep no state between calls, and draw from the global generators of torch, numpy or `random`",

@@ -1,7 +1,5 @@
 """Perform the missing runs of a plan in this process, without Ray, so that `print` and pdb work."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading
@@ -74,7 +72,7 @@ def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue
     run, *others = group
     try:
         record = execute_run(run.key, context, [other.key for other in others], stop.is_set)
-    except (RunBusyError, Stopped):
+    except RunBusyError, Stopped:
         queue.put_back(run)
     except Exception as error:
         if _has_quit_debugger(error):

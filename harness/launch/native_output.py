@@ -4,8 +4,6 @@ Each rank writes to a separate file in the run's folder, because NFS loses lines
 driver moves these files into the run's log when the trial has ended, because a crashed process cannot do so.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import re

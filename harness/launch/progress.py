@@ -1,7 +1,5 @@
 """Display the progress of runs. Each run writes its progress to its folder, so any process can read it."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

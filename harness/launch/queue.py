@@ -1,7 +1,5 @@
 """Queue the missing runs of a plan in order, and track which can start. This module does not use Ray."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Connect to a Ray cluster or start Ray locally, and inspect the nodes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import platform
@@ -317,7 +315,7 @@ def find_nodes_without_ffcv(nodes: Iterable[str]) -> list[str]:
 def _can_import_ffcv() -> bool:
     try:
         import_module("harness.data.loading.ffcv_reader")
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return False
     return True
 

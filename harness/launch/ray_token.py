@@ -3,8 +3,6 @@
 Unless a variable gives the token, Ray reads ~/.ray/auth_token, and creates this file so that everyone can read it.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Configure the short runs of a smoke test, and estimate how long they take."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

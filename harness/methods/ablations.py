@@ -4,8 +4,6 @@ These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT an
 of networks, and override only `compare`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Literal

@@ -1,7 +1,5 @@
 """The base class for methods: a method holds its networks, defines the loss, and has a hook after each step."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext

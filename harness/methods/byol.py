@@ -6,8 +6,6 @@ harness/training/step.py calls `loss`, takes an optimizer step on the online net
 `after_update`.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Build the method that a pretraining spec describes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.methods.ablations import Ablation

@@ -1,7 +1,5 @@
 """Load a custom method, written as a loss function or a module in a Python file. See docs/methods.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -160,7 +158,7 @@ def _explain_errors(path: Path) -> Iterator[None]:
     """Report an error in a custom method with the lines of the user's code only, without torch's frames."""
     try:
         yield
-    except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # these errors are explained elsewhere
+    except torch.OutOfMemoryError, torch.distributed.DistError, UserError:  # these errors are explained elsewhere
         raise
     except Exception as error:
         is_wrong_signature = isinstance(error, NotImplementedError | TypeError)

@@ -3,8 +3,6 @@
 RAFT brings the predictions of the two views closer together, and moves the online network away from its target.
 """
 
-from __future__ import annotations
-
 from torch import Tensor
 
 from harness.methods.ablations import Ablation, keep_tangential_gradient

@@ -4,8 +4,6 @@ SimCLR itself has beta = 1, no predictor, and the online projections as its targ
 float32 or higher precision, outside torch's autocast, because cosines are divided by a small temperature.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

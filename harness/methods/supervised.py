@@ -1,7 +1,5 @@
 """Supervised training of a classifier on one view of each image: the baseline of the paper, and its fine-tuning."""
 
-from __future__ import annotations
-
 import math
 
 from torch import Tensor, nn

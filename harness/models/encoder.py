@@ -1,7 +1,5 @@
 """The interface that all encoders share: our ResNets, and the networks of other libraries."""
 
-from __future__ import annotations
-
 from torch import Tensor, nn
 
 

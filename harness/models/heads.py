@@ -1,7 +1,5 @@
 """The networks that follow an encoder in pretraining: projector, predictor and classifier."""
 
-from __future__ import annotations
-
 from torch import Tensor, nn
 
 from harness.models.encoder import Encoder

@@ -1,7 +1,5 @@
 """Give convolutions and linear layers their initial weights, as the paper's released code or torchvision does."""
 
-from __future__ import annotations
-
 import math
 
 import torch

@@ -6,13 +6,11 @@ replaces it in a foreign network that is trained here, and keeps the names of al
 harness gets torch's batch norms, because other code finds them by their class.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import torch
 import torch.distributed as dist
@@ -25,7 +23,6 @@ from harness.core.devices import is_accelerator
 from harness.specs.costs import check_trainable
 
 Norm = Literal["batch", "group"]
-N = TypeVar("N", bound=nn.Module)
 BATCH_STATISTICS = ("seen_means", "seen_variances", "seen_count")
 
 _PLAIN_FORWARDS = (_BatchNorm.forward, nn.SyncBatchNorm.forward)
@@ -182,7 +179,7 @@ def find_batch_norms(module: nn.Module) -> list[BatchNorm]:
     return [layer for layer in module.modules() if isinstance(layer, BatchNorm)]
 
 
-def copy_network(network: N) -> N:
+def copy_network[N: nn.Module](network: N) -> N:
     """Return a deep copy whose batch norms use the original's groups of processes, which cannot be copied."""
     return copy.deepcopy(network, {id(layer.group): layer.group for layer in find_batch_norms(network)})
 

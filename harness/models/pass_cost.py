@@ -1,7 +1,5 @@
 """Compute what it costs to pass images through a network: multiply-adds, and memory for activations."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ Parameters have torchvision's names, so weights can be exchanged with torchvisio
 `fc`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -164,7 +162,7 @@ class ResNet(Encoder):
         # distance in image pixels between neighbouring positions in the output of the last stage
         self.stride = {"imagenet": 4, "small": 2, "cifar": 1}[architecture.stem] * 2 ** (len(architecture.depths) - 1)
         # with channels_last, training is a quarter faster on the CPU, and also faster on the tensor cores of GPUs
-        self.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
+        self.to(memory_format=torch.channels_last)
 
     def build_stages(
         self, block: type[BasicBlock] | type[Bottleneck], stages: Sequence[tuple[int, int]], norm: Norm

@@ -4,8 +4,6 @@ A spec computes its FLOPs and bytes from per-network counts (`read_network_costs
 which is measured from the records of earlier runs if there are any (`measured_speeds`), and otherwise assumed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import defaultdict
@@ -26,7 +24,15 @@ from harness.core.paths import project_root
 from harness.execution.progress_file import read_progress
 from harness.planning.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
 from harness.specs.base import INFERENCE_BATCH, EndToEndSpec, RunSpec, Spec, find_encoder_key
-from harness.specs.costs import INFERENCE_MAPS, PARAMETER_BYTES, C, CostTable, EncoderCost, Workload, WorkloadShape
+from harness.specs.costs import (
+    INFERENCE_MAPS,
+    PARAMETER_BYTES,
+    CostTable,
+    DenseNetworkCost,
+    EncoderCost,
+    Workload,
+    WorkloadShape,
+)
 from harness.specs.datasets import MANIFEST, dataset_facts
 from harness.specs.kinds import parse_spec
 from harness.tracking.records import Record, RunsFolder, read_spec
@@ -172,7 +178,7 @@ def predict_decoding_s(dataset: str) -> float:
     try:
         manifest = data_folder() / dataset / MANIFEST
         image_bytes = _read_image_bytes(manifest, manifest.stat().st_mtime_ns)
-    except (OSError, ValueError, LookupError, TypeError, ZeroDivisionError):  # it has not been prepared
+    except OSError, ValueError, LookupError, TypeError, ZeroDivisionError:  # it has not been prepared
         original, _, longest_side = dataset.partition("-")
         image_bytes = costs.image_bytes.get(original, costs.photographs["imagenet"].image_bytes)
         if resized := costs.photographs.get(f"imagenet-{longest_side}"):
@@ -262,7 +268,9 @@ def read_network_costs() -> CostTable:
 class CountingCostTable(CostTable):
     """The content of experiments/costs.yaml, extended on demand with other networks."""
 
-    def count(self, cost_class: type[C], shape: WorkloadShape, height: int, width: int) -> C:
+    def count[C: (EncoderCost, DenseNetworkCost)](
+        self, cost_class: type[C], shape: WorkloadShape, height: int, width: int
+    ) -> C:
         """Return a network's cost from the cache, or count and cache it."""
         home = home_folder()
         task = "encoder" if cost_class is EncoderCost else shape.kind
@@ -307,7 +315,7 @@ def _measure_speeds(
             work = _read_workload(record, store)
             threads = int(record.environment.get("threads", DEFAULT_CORES_A_GPU))
         # The plan reports damaged records elsewhere. A DataError means that the run's dataset has been deleted.
-        except (UserError, OSError, KeyError, ValueError, TypeError, ZeroDivisionError):
+        except UserError, OSError, KeyError, ValueError, TypeError, ZeroDivisionError:
             continue
         flops[work.shape] += work.flops
         seconds[work.shape].append(run_s)

@@ -3,8 +3,6 @@
 Networks are built on torch's meta device, which computes only the shapes of tensors.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import torch

@@ -1,7 +1,5 @@
 """Plan the runs that experiments still need, and estimate their cost."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

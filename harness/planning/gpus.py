@@ -5,8 +5,6 @@ does not fit otherwise. A run gets more GPUs only if they would be idle (`_count
 specs and machines, not on measurements or progress, so a requeued job makes the same choice.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Describe the device types in experiments/machines.yaml, and detect this node's devices."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess
@@ -210,7 +208,7 @@ def _ask_for_gpu_names() -> list[str] | None:
         answer = subprocess.run(command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True)
     except subprocess.TimeoutExpired:
         return None
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return []
     return [line.strip() for line in answer.stdout.splitlines() if line.strip()]
 

@@ -1,7 +1,5 @@
 """List the cells that do not fit on a cluster, and write the option that leaves them out."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Simulate how a cluster schedules runs, to predict their wall time and their disk space."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Read the settings of a site: where files are kept, and which resources runs may use; see docs/cluster.md."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path

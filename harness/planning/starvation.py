@@ -1,7 +1,5 @@
 """Warn about a job whose GPUs have too few CPU cores or too little host memory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

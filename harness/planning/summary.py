@@ -1,7 +1,5 @@
 """Summarise what a command trains and evaluates, with the hyperparameters that its runs really use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

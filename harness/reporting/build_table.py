@@ -1,7 +1,5 @@
 """Build a `Table` from a layout, the cells of a table spec, and the results of their runs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

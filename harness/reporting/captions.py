@@ -1,7 +1,5 @@
 """Write the caption of a table: its subject, and the setup that produced our numbers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Describe the specs and runs behind one cell, for `harness explain`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Check the papers' findings against our results, and write them as a table. See docs/protocol.md for the rules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Collect what the HTML page shows of single runs: their origin, whether they are learning, and their curves."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

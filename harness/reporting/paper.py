@@ -1,7 +1,5 @@
 """Typeset the findings, tables and figures as one PDF file, in a folder that compiles without this project."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

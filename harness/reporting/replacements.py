@@ -1,7 +1,5 @@
 """Find the settings that a profile has changed and that a reader of a table must know."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 

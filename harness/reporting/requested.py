@@ -1,7 +1,5 @@
 """Choose which cells and seeds of a table are run and shown."""
 
-from __future__ import annotations
-
 from harness.config.expansion.expand import declared_cell_ids, expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL, is_before_training

@@ -1,7 +1,5 @@
 """Collect what the records of a cell's runs say besides their results, and write the notes that follow from it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

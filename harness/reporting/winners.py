@@ -1,7 +1,5 @@
 """Find an experiment's best cells on the validation split, and detect optima at the edge of the search range."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any

@@ -4,11 +4,9 @@ A spec is a frozen dataclass. Its values identify a run (see run_key.py), and it
 needs, what it costs, and how a smoke test shortens it. Specs are run by harness/execution.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import Field, dataclass, replace
-from typing import Any, ClassVar, Literal, NamedTuple, Self, TypeVar
+from typing import Any, ClassVar, Literal, NamedTuple, Self
 
 from harness.specs.bounds import Interval, PositiveInt, PositiveShare, Share
 from harness.specs.costs import (
@@ -24,7 +22,6 @@ from harness.specs.datasets import dataset_facts
 from harness.specs.metrics import Metric
 from harness.specs.style import PAPER_STYLE, AugmentationStyle, Interpolation, ViewStyle
 
-S = TypeVar("S")
 NormType = Literal["batch", "group"]
 Init = Literal["deepmind", "torchvision"]  # the implementation whose weight initialisation is used
 Channels = tuple[float, ...]  # a number for each of red, green and blue
@@ -368,7 +365,7 @@ def find_encoder_key(spec: Spec) -> str | None:
     return getattr(spec, "subject", None)
 
 
-def replace_settings(spec: S, **values: Any) -> S:
+def replace_settings[S](spec: S, **values: Any) -> S:
     """Return a copy of a spec in which the given settings have new values."""
     return replace(spec, **values)  # type: ignore[type-var]  # every spec is a dataclass
 

@@ -1,13 +1,11 @@
 """Define the types of settings with restricted values. `from_dict` enforces the bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, TypeVar
 
 from harness.core.from_dict import Bounds, StructureError
 
-T = TypeVar("T")
+T = TypeVar("T")  # not a `type` statement, whose alias would hide the bounds from `get_type_hints`
 MAX_COUNT = 10**9  # more epochs, images or channels are a typo, with which planning would overflow or never end
 
 

@@ -1,7 +1,5 @@
 """Check that the dataset of an evaluation has the labels that it needs."""
 
-from __future__ import annotations
-
 from harness.core.from_dict import StructureError
 from harness.specs.datasets import RecordType, dataset_facts
 

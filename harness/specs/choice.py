@@ -3,8 +3,6 @@
 A file in experiments/evaluations that lists several values for a setting expands into candidates and a `choice` run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, ClassVar, Literal, Self

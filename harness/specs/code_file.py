@@ -1,20 +1,16 @@
 """Parse a user's Python file without running it, and keep its source so that each run can store a copy."""
 
-from __future__ import annotations
-
 import ast
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict
-
-T = TypeVar("T")
 
 # the code of the files that this process has read (see core/custom_code.py), by SHA-256
 CODE_SOURCES: dict[str, bytes] = {}
@@ -42,7 +38,7 @@ def locate_mistakes(display_name: str) -> Iterator[None]:
         raise ConfigError(f"{display_name}: {error}") from None
 
 
-def find_description(cls: type[T], path: Path, suffix: str) -> T | None:
+def find_description[T](cls: type[T], path: Path, suffix: str) -> T | None:
     """Return the description that replaces a code file in experiments from a results file or MLflow, or None."""
     if is_saved_copy(path) and not path.exists() and path.with_suffix(suffix).exists():
         return from_dict(cls, json.loads(read_file(path.with_suffix(suffix))))

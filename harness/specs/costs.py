@@ -1,10 +1,8 @@
 """Estimate a network's FLOPs and memory from stored counts, without importing torch."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from harness.core.errors import ConfigError
 
@@ -110,9 +108,6 @@ class DenseNetworkCost:
     region: int = 0
 
 
-C = TypeVar("C", EncoderCost, DenseNetworkCost)
-
-
 @dataclass(frozen=True, kw_only=True)
 class PhotographCost:
     """The mean size of a photograph in bytes, and how many photographs a CPU core decodes and crops per second."""
@@ -135,7 +130,9 @@ class CostTable:
     photographs: dict[str, PhotographCost]
     image_bytes: dict[str, int]
 
-    def count(self, cost_class: type[C], shape: WorkloadShape, height: int, width: int) -> C:
+    def count[C: (EncoderCost, DenseNetworkCost)](
+        self, cost_class: type[C], shape: WorkloadShape, height: int, width: int
+    ) -> C:
         """Return the cost of an encoder, or of the network of a dense task, at an image size that the table lacks."""
         raise NotImplementedError
 

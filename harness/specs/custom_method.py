@@ -1,19 +1,16 @@
 """Declare a custom self-supervised method, and identify it in a spec. See docs/methods.md."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar
+from typing import Literal
 
 from harness.specs.bounds import Finite
 
-Loss = TypeVar("Loss", bound=Callable[..., object])
 Range = tuple[Finite | None, Finite | None]  # the lowest and the highest allowed value; None for no limit
 
 
-def method(
+def method[Loss: Callable[..., object]](
     *,
     predictor: bool = False,
     target: Literal["ema", "constant", "stop_gradient", "online"] = "online",

@@ -11,8 +11,6 @@ A public dataset may also be prepared from a *copy*: third-party parquet files w
 the original. A copy has the dataset's name but a different `split_id`, and therefore different run keys.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import pkgutil

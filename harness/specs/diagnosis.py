@@ -3,8 +3,6 @@
 No labels are needed. `spread` is the output standard deviation (as in SimSiam), normalised so that 1 is healthy.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

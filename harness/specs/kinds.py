@@ -3,13 +3,10 @@
 The folder's spec.py sets `CONFIG` to the class for its files in experiments/evaluations, and must not import torch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
 from importlib import import_module
-from typing import TypeVar
 
 from harness.core.errors import CustomCodeError
 from harness.core.from_dict import StructureError, from_dict
@@ -19,8 +16,6 @@ from harness.specs.choice import CandidateGrid, ChoiceSpec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.metrics import MAP11, MEAN_PER_CLASS, NAMED_METRICS, PRETRAIN_METRIC_PREFIX, TOP1, TOP5, Metric
 from harness.specs.pretraining import PretrainSpec
-
-S = TypeVar("S")
 
 _WITHOUT_FOLDER: dict[str, type[Spec]] = {
     "pretrain": PretrainSpec,
@@ -51,7 +46,7 @@ def _refuse_redefined_metrics(kinds: Mapping[str, type[EvaluationConfig]]) -> No
                 raise CustomCodeError(problem, "use the existing definition, or give the new metric another name")
 
 
-def parse_spec(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
+def parse_spec[S](raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
     """Convert a mapping to a spec; the mapping's value `kind` determines the class of the spec.
 
     This class must be `of` or a subclass of `of`. Bounds are not checked, so that a recorded run stays readable if they

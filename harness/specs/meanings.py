@@ -1,7 +1,5 @@
 """List the settings of a spec with their defaults, or with their descriptions from `Attributes:` in its docstrings."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from dataclasses import MISSING, fields, is_dataclass

@@ -6,8 +6,6 @@ study/unused_settings.py runs the class and finds the remaining cases. That chec
 setting stays out of the run key, and `plan`, `status` and `report` compute keys without running the user's code.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Read the settings of a custom method from its Python file, without running the file."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Records, results files and all code use the stored names. DataFrames, CSV files,
 use the shown names, which are the same with every profile and dataset. YAML files and options accept both.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 

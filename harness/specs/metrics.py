@@ -1,7 +1,5 @@
 """Define the common table metrics, and the histograms for ring figures. Evaluations declare additional metrics."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ Two pretraining runs are the same if and only if all their settings are equal. R
 logging intervals, folders) are not part of a spec. Setting names follow the BYOL paper.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, Literal, Self

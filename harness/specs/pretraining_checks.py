@@ -1,7 +1,5 @@
 """Check pretraining settings for contradictions. The bounds of individual settings are part of their types."""
 
-from __future__ import annotations
-
 from harness.core.from_dict import Bounds, StructureError, unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.datasets import dataset_facts

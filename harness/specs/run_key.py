@@ -5,8 +5,6 @@ run in different ways. The JSON leaves out every setting that has its default, s
 the keys of existing runs. For the same reason, a default must never change.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Define which implementation of the augmentations a run uses, and how it resizes images."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

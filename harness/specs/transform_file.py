@@ -1,7 +1,5 @@
 """Read the declarations in a custom transform's Python file without running it. See docs/augmentations.md."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Define the random augmentations that turn an image into views."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Self
 

@@ -1,7 +1,5 @@
 """Accept the present code for the runs of experiments, after an edit that does not affect their results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from harness.core.errors import ConfigError

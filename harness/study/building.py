@@ -1,7 +1,5 @@
 """Build the experiment that options make of one target: give it its inputs, profile, name and display, and check it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from harness.config.expansion.expand import expand_experiment

@@ -1,7 +1,5 @@
 """Repeat the runs that were computed by code that has changed since, for `--redo-changed`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from harness.core.errors import ConfigError

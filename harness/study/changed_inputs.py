@@ -1,7 +1,5 @@
 """Warn if the files, encoders or images of a saved experiment have changed. The experiment keeps using its copies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from harness.config.experiment.definition import ENCODER_KEYS, IMAGE_KEYS, Experiment, name_owner

@@ -1,7 +1,5 @@
 """Try a plan's custom methods and transforms in this process, so that a mistake shows before Ray starts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Mapping
 from functools import partial

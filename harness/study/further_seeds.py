@@ -1,7 +1,5 @@
 """Tell the user about finished seeds that a table does not show."""
 
-from __future__ import annotations
-
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator

@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
@@ -40,8 +40,6 @@ ROWS_PER_POLL = 4  # on average, for each active run, because sending rows takes
 REPORT_WAITING_S = 60.0  # after this timeout, a report uses the local records and leaves the sync for later
 STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
-
-Answer = TypeVar("Answer")
 
 
 def open_mlflow(site: Site) -> Mlflow:
@@ -129,7 +127,7 @@ def _sync(
     return copies
 
 
-def _wait_for(ask: Callable[[], Answer]) -> Answer:
+def _wait_for[Answer](ask: Callable[[], Answer]) -> Answer:
     """Call MLflow in a daemon thread, so that a hanging store cannot block a report or Ctrl-C."""
     answer = Future[Answer]()
 

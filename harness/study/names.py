@@ -1,7 +1,5 @@
 """Save the experiments of a study, and keep what else is filed under a name in step with its folder."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path

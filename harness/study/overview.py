@@ -1,7 +1,5 @@
 """Describe the recent experiments of a results directory, for `harness status`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from harness.config.expansion.expand import expand_experiment

@@ -1,7 +1,5 @@
 """Choose the profile of a command that names none, and mention the results of other profiles."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 

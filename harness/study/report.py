@@ -1,7 +1,5 @@
 """Define what `run` and `report` return, and where their files go."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

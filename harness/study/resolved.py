@@ -1,7 +1,5 @@
 """Define `ResolvedStudy`, the frozen value that every command works on, and expand a request into it."""
 
-from __future__ import annotations
-
 import fnmatch
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager

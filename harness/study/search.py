@@ -4,8 +4,6 @@ A search is an ordinary sweep (`Experiment.as_sweep`), and its final table tests
 table of a sweep shows runs that exist already. Neither is saved: every command derives it from the results.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Describe a search or a sweep: what was tried, which trials have won, and which runs are still to come."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

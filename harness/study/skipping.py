@@ -1,7 +1,5 @@
 """Skip the papers' tables and figures that cannot take the options of a command, so that `run all --method X` works."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace

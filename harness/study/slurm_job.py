@@ -3,8 +3,6 @@
 The job folder contains the request, the files that the request refers to, and copies of experiments/ and tables/.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

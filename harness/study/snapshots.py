@@ -1,7 +1,5 @@
 """Validate `--snapshot-every`, and warn about runs that finished without the requested snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.config.expansion.table_spec import TableSpec

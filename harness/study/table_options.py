@@ -3,8 +3,6 @@
 An option that the user has just typed or written is refused if it does not fit the table. An inherited one is dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from harness.config.expansion.expand import expand_experiment

@@ -12,8 +12,6 @@
 | `mine`, `mine.best`               | an exported or saved experiment; its final table                  |
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ This covers the cases that the static analysis in specs/method_analysis.py canno
 method's code, so only commands that start or check runs do this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Find the runs that each experiment uses, so that `harness clean` calls none of them unused."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress

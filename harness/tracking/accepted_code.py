@@ -4,8 +4,6 @@ The acceptances have their own file in the attempt's folder, so the record never
 when it is read for a report, and reach MLflow and exported files with it.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import asdict, replace
@@ -46,5 +44,5 @@ def _read_acceptances(file: Path) -> tuple[Acceptance, ...]:
     """Return the acceptances in a file; none if the file is missing or damaged."""
     try:
         return from_dict(tuple[Acceptance, ...], json.loads(read_file(file)))
-    except (FileNotFoundError, RecursionError, ValueError):
+    except FileNotFoundError, RecursionError, ValueError:
         return ()

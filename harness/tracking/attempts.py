@@ -12,8 +12,6 @@ only to the folder of its own attempt, which is no longer read. The frozen proce
 ended. Mistaking a frozen process for a dead one therefore costs time, but no results.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -3,8 +3,6 @@
 A retired run keeps its files but is excluded from tables, and the next command that needs the run repeats it.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Collection, Iterable, Iterator

@@ -5,8 +5,6 @@ share, the files for this kind of run, and the dataset's metadata. Docstrings, c
 memory estimates are ignored. Dataset readers are excluded, because a run records a digest of the prepared images.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import os
@@ -128,7 +126,7 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], store: RunsFol
             continue
         try:
             earlier = _read_hashes(_code_file(store, digest))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             changed.add(UNKNOWN_FILES)
             continue
         for name, hashed in hash_code(spec).items():
@@ -217,7 +215,7 @@ def _checkout_commit(root: Path) -> str:
     try:
         head = run_git("rev-parse", "HEAD")
         changes = run_git("status", "--porcelain", "--untracked-files=no")
-    except (subprocess.CalledProcessError, FileNotFoundError):
+    except subprocess.CalledProcessError, FileNotFoundError:
         return ""
     return f"{head}+changes" if changes else head
 

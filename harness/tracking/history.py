@@ -1,7 +1,5 @@
 """Remember the commands that ran each experiment with each profile, for `harness status`. No result depends on it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

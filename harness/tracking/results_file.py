@@ -4,8 +4,6 @@ An exported file gives the same table entries as the original records.
 The file is written atomically, and is always identical for the same runs. If its name ends in .gz, it is compressed.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import math
@@ -85,7 +83,7 @@ class ResultsFile(Results):
         columns = self._part(key, "curve")
         try:
             return [] if columns is None else list(_columns_to_points(columns))
-        except (LookupError, TypeError, ValueError, AttributeError):
+        except LookupError, TypeError, ValueError, AttributeError:
             raise ConfigError(
                 f"{display_path(self._path)}: runs.{key}.curve: is not a curve; export the results again"
             ) from None

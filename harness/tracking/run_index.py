@@ -4,8 +4,6 @@ A table finds its runs by key, so after a setting has changed, earlier results c
 The index also provides run names without planning a table. No table depends on it.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -7,8 +7,6 @@
 The last epoch has no snapshot, because the run saves its encoder then anyway. Snapshots are not part of the run key.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

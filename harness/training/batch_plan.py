@@ -4,8 +4,6 @@ The images that a process gets depend on the number of processes, and on two num
 and images that share batch statistics. The results are the same for any number of processes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

@@ -4,8 +4,6 @@
 a custom transform, `TransformFeed` replaces `ViewFeed`. Every training run loads its images through a feed.
 """
 
-from __future__ import annotations
-
 import functools
 import time
 from abc import ABC, abstractmethod
@@ -15,7 +13,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass, fields, is_dataclass
 from itertools import tee
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import numpy as np
 import torch
@@ -39,17 +36,15 @@ from harness.training.precision import parameter_dtype
 
 CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many images at a time
 
-T = TypeVar("T")
-PreparedImage = TypeVar("PreparedImage")
 
 # A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the
 # pixels (H, W, 3) in uint8, and the stored mask, boxes or depths.
-PrepareImage = Callable[[int, int, Tensor, bytes], PreparedImage]
+type PrepareImage[PreparedImage] = Callable[[int, int, Tensor, bytes], PreparedImage]
 
 TIMED_UPDATES = 1000  # older waits are dropped, so that CUDA events do not pile up if nobody asks for them
 
 
-class BatchFeed(ABC, Generic[T]):
+class BatchFeed[T](ABC):
     """Provides the images that this process gets in each step.
 
     Args:
@@ -244,7 +239,7 @@ def draw_noise_views(
     return tuple(part.view(images, 3, size, size) for part, size in zip(parts, sizes, strict=True))
 
 
-class DenseFeed(BatchFeed[T], Generic[PreparedImage, T]):
+class DenseFeed[PreparedImage, T](BatchFeed[T]):
     """Loads the batches of a split; `make` prepares each image, and `collate` combines the images on the device."""
 
     def __init__(
@@ -274,7 +269,7 @@ class DenseFeed(BatchFeed[T], Generic[PreparedImage, T]):
         return lambda place, number, pixels, target: self._make(int(epochs[place]), number, pixels, target)
 
 
-class Prefetcher(Generic[T]):
+class Prefetcher[T]:
     """Iterates over batches. On a GPU, the next batch is prepared during each step, in a separate CUDA stream.
 
     A batch is a tensor, or a list, tuple or dataclass of tensors.

@@ -1,7 +1,5 @@
 """Save checkpoints atomically, keep only the last two, and save the trained encoder and the trained method."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import re

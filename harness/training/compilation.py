@@ -10,8 +10,6 @@ and no learning rate can spoil them. The gradient is compared as a whole in the 
 float32.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext

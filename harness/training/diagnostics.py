@@ -3,8 +3,6 @@
 An encoder has collapsed if it gives almost the same output for every image.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

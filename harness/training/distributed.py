@@ -7,14 +7,12 @@ up, and layers that exchange data between processes.
 Other values travel as JSON. Anyone who reaches the ports of a run can join it as a rank, so nothing is unpickled.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -23,7 +21,6 @@ from torch import Tensor
 from harness.methods.base import gather_in_one_process
 from harness.training.batch_plan import BatchPlan, BatchPlanError
 
-T = TypeVar("T")
 CPU = torch.device("cpu")
 
 
@@ -66,6 +63,7 @@ class Ranks:
             ranks = tuple(range(first, first + plan.ranks_per_group))
             group = dist.new_group(list(ranks), timeout)
             if ranks == plan.group_ranks:
+                assert isinstance(group, dist.ProcessGroup)  # only other ranks get a placeholder
                 own = group
         return cls(plan, own, device, threads)
 
@@ -122,7 +120,7 @@ class Ranks:
                 f"the ranks found checkpoints from different steps: {steps}; all ranks must see the same storage"
             )
 
-    def rank0_first(self, function: Callable[[], T]) -> T:
+    def rank0_first[T](self, function: Callable[[], T]) -> T:
         """Call `function` in the first process, then in all others, which can read the files of the first."""
         if self.world_group is None:
             return function()
@@ -142,7 +140,7 @@ def world_and_rank() -> tuple[int, int]:
     return (dist.get_world_size(), dist.get_rank()) if dist.is_initialized() else (1, 0)
 
 
-def broadcast_from_rank0(function: Callable[[], T]) -> T:
+def broadcast_from_rank0[T](function: Callable[[], T]) -> T:
     """Call `function` in the first process only, and return its result in every process.
 
     The result must be plain data that JSON can hold. Tuples arrive as lists, even if there is only one process.
@@ -159,7 +157,7 @@ def broadcast_from_rank0(function: Callable[[], T]) -> T:
     return value
 
 
-def gather_objects(own: T) -> list[T]:
+def gather_objects[T](own: T) -> list[T]:
     """Return the value `own` of every rank, in the order of the ranks; it must be plain data that JSON can hold."""
     world, _ = world_and_rank()
     messages = [json.dumps(own).encode()]

@@ -4,8 +4,6 @@ The mistakes are: the target network is the online network itself, its EMA skips
 processes use the same images or keep different queues, or batch statistics are computed over a wrong number of images.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

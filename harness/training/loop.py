@@ -1,7 +1,5 @@
 """The training loop: resume from a checkpoint, run the steps, save checkpoints, and report progress."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The part of a training task that pretraining shares with the evaluations that train the encoder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

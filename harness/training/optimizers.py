@@ -1,7 +1,5 @@
 """Create the optimizer of a run from its entry in `specs.optimizers.OPTIMIZERS`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase

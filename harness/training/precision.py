@@ -7,8 +7,6 @@ float16    like bfloat16, for GPUs without it, such as T4 and V100; its narrow r
 float64    everything is computed in double precision, for tests of correctness
 """
 
-from __future__ import annotations
-
 import ctypes
 from contextlib import AbstractContextManager, nullcontext
 

@@ -3,8 +3,6 @@
 Steps are counted from 0, and `total` is the number of steps (the paper's K).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Literal

@@ -1,7 +1,5 @@
 """The training step, shared by all methods."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

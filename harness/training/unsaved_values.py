@@ -1,7 +1,5 @@
 """List the values of a user's method that no checkpoint holds, so that two executions can be compared by them."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import itertools

@@ -1,7 +1,5 @@
 """Test the decisions of the job script, with fake `harness` and `ray`; test_real_slurm.py has the real ones."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

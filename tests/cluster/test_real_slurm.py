@@ -1,7 +1,5 @@
 """Execute the commands of docs/cluster.md on a real SLURM, and disturb their jobs: `make test-cluster`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Test `harness clean`, which removes files only after confirmation."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Test how settings are found: by `harness config settings`, and by the words that other projects use for them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

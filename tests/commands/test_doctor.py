@@ -1,7 +1,5 @@
 """Test what `harness doctor` finds without asking a node; tests/end_to_end/test_doctor.py has real nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

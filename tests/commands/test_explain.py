@@ -1,7 +1,5 @@
 """Test `harness explain`."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

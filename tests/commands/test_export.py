@@ -1,7 +1,5 @@
 """Test which encoder `harness export` takes, and its errors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check that commands end with one sentence if a disk is full or fails, and never take a file there for missing."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

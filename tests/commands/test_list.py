@@ -1,7 +1,5 @@
 """Test `harness list`."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that each mark of a number reaches the notes and the CSV file, and either the table or the terminal."""
 
-from __future__ import annotations
-
 import csv
 import html
 import json

@@ -1,7 +1,5 @@
 """Test `harness mlflow`, which shows the runs in MLflow's web interface, or sends them to MLflow."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

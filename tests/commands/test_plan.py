@@ -1,7 +1,5 @@
 """Test the text and the JSON of `harness plan` for one table and for several."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

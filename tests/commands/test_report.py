@@ -1,7 +1,5 @@
 """Test the tables and the PDF file that `harness report` makes of finished runs."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

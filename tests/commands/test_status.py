@@ -1,7 +1,5 @@
 """Test the overview that `harness status` prints without a name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path

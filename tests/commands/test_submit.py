@@ -1,7 +1,5 @@
 """Test what `--submit` refuses, and what it hands to sbatch."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -4,8 +4,6 @@ All begin in the golden home. After an intended change of wording, or with a new
 HARNESS_WRITE_GOLDEN=1 python -m pytest tests/commands/test_transcripts.py
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """Define a fixture that changes a table in a copy of experiments/."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

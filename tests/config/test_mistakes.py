@@ -1,7 +1,5 @@
 """Test that a mistake in experiments/ is reported in one sentence with file, line, key and, if possible, the remedy."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test how experiments are saved, and that saving never changes another experiment's results."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that a value in a user's recipe or evaluation file means the same as with `--set`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import reduce

@@ -1,7 +1,5 @@
 """Test reading YAML files: line numbers of values, repeated keys, and invalid files."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from types import NoneType

@@ -1,7 +1,5 @@
 """Check the copying of arrays to a device, the self-test of a GPU, and the remedy for an unusable GPU."""
 
-from __future__ import annotations
-
 import platform
 from contextlib import nullcontext
 from pathlib import Path

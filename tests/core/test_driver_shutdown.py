@@ -1,7 +1,5 @@
 """Check how a sweep reacts to real signals: the first one requests a stop, and the second one ends the sweep."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Check that an error reaches another process with its problem and its remedy."""
 
-from __future__ import annotations
-
 import pickle
 
 from harness.core.errors import DataError

@@ -1,7 +1,5 @@
 """Check which errors of a read are retried, and that files are written completely or not at all."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """Check how the LaTeX in labels is shown outside LaTeX."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.core.formulas import split_scripts, to_plain_text

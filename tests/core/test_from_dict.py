@@ -1,7 +1,5 @@
 """Test the conversion of plain data into dataclasses; errors name the setting by its dotted key."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, fields, replace
 from typing import Any, Literal, get_args, get_origin, get_type_hints

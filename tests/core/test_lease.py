@@ -1,7 +1,5 @@
 """Check that a living process does not count as dead, and how soon a dead process is noticed."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Check how many cores a process counts on, with the files that Linux shows in a container."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check how the folders of the project are found."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Check the progress of a dataset preparation: a bar on a terminal, plain lines elsewhere."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

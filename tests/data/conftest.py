@@ -1,7 +1,5 @@
 """Define the fixtures shared by the tests of harness/data: the settings of a view, and images of noise."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Test datasets of a user's own images: none is silently lost, mislabelled, or used for both training and testing."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Test every dataset with small generated files: prepare and check the dataset, and read one epoch of batches."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that val/ is the test split if there is no test/, and that pretraining leaves out both."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that docs/deviations.md states what the recipes and the code do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

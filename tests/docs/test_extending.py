@@ -1,7 +1,5 @@
 """Add the evaluation and the dataset of docs/extending.md to a copy of the package, and follow them to a table."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -4,8 +4,6 @@ In the pages that are followed, a block of `python` is a file whose first line n
 command, and a block of `text` is a part of that command's output, in which `...` stands for anything.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

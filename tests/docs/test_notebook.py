@@ -1,7 +1,5 @@
 """Execute the cells of examples/free_gpu.ipynb as they are written, without Jupyter."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -132,7 +130,9 @@ def test_a_new_environment_gets_the_torch_for_old_drivers(notebook: dict[str, An
     *_, create, install = programs
     assert "venv" in create
     assert "HARNESS_TORCH=cuda12" in install
-    assert "tools/setup.sh" in subprocess.check_output([*install, "--dry-run", "--always-make"], cwd=CHECKOUT, text=True)
+    assert "tools/setup.sh" in subprocess.check_output(
+        [*install, "--dry-run", "--always-make"], cwd=CHECKOUT, text=True
+    )
 
 
 def test_only_one_of_kaggle_s_two_gpus_is_used(

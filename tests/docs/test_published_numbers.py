@@ -1,7 +1,5 @@
 """Compare the numbers in the README and the pages with the recorded runs in docs/results/."""
 
-from __future__ import annotations
-
 import csv
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test a real sweep with one fault of each kind; tests/support/stress/chaos.py draws faults at random."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Run pretraining and every classification evaluation on a folder of custom images."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

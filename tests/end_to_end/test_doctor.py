@@ -1,7 +1,5 @@
 """Run `harness doctor` against a real Ray cluster of two nodes on this machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Run commands with the mock CUDA runtime (tests/support/mock_cuda), and compare the results with CPU runs."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

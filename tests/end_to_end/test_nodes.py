@@ -3,8 +3,6 @@
 The tests of `make test-all` share one cluster, and each leaves it with one worker node; the last test kills its head.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

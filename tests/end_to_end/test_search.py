@@ -1,7 +1,5 @@
 """Kill a search twice, and check that it goes on where it was."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that `harness smoke-test` finds, within a few steps, faults that otherwise appear at the end of a run."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test sweeps on Ray that are interrupted, run side by side, or share a GPU."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

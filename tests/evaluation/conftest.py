@@ -1,7 +1,5 @@
 """Define the fixtures shared by the tests of harness/evaluation: a linear evaluation, and two datasets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

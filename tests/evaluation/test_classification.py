@@ -1,7 +1,5 @@
 """Test accuracies against scikit-learn, and VOC's average precision against its definition, on any number of ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Test depth estimation: updates against plain torch, loss and metrics against their formulas, resumption, ranks."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

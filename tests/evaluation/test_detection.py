@@ -1,7 +1,5 @@
 """Test the training of detection: updates against plain torch, random draws, scores, resumed runs, several ranks."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from dataclasses import replace

@@ -5,8 +5,6 @@ overlap, while COCO considers every object that no other detection has found. Th
 that no detection has an IoU of 1/2 with two of them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 from fractions import Fraction

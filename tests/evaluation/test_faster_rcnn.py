@@ -1,7 +1,5 @@
 """Check Faster R-CNN on our encoders: weights, trained parts, coordinates of boxes, and that the detector learns."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import Tensor, nn

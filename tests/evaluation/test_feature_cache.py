@@ -1,7 +1,5 @@
 """Test that features are computed only once, used again only for the same input, and recomputed if damaged."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

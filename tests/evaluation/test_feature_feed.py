@@ -1,7 +1,5 @@
 """Test the batches of cached features on a GPU; tests/wiring compares whole probes with plain loops on a CPU."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 

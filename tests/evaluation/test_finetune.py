@@ -1,7 +1,5 @@
 """Test fine-tuning: updates against plain torch, validation scores, resumed runs, several ranks, lists of images."""
 
-from __future__ import annotations
-
 import copy
 import math
 import shutil

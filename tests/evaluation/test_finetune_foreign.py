@@ -1,7 +1,5 @@
 """Check that networks of other libraries are fine-tuned like our own: batch norm, dropout, unused layers, compiling."""
 
-from __future__ import annotations
-
 import copy
 import importlib
 from dataclasses import replace

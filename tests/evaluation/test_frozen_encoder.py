@@ -1,7 +1,5 @@
 """Test that the fast form of a frozen encoder computes the plain one's features, on a CPU and on a GPU."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Test nearest neighbours against scikit-learn, and that measuring them during a pretraining does not affect it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -165,7 +163,7 @@ def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_pat
     assert list(measured) == list(range(2, 21, 2))
     assert all(0 < top1 <= 100 for top1 in measured.values())
     assert watched == alone
-    assert all(map(torch.equal, found, expected))
+    assert all(map(torch.equal, found, expected, strict=True))
 
 
 def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:

@@ -1,7 +1,5 @@
 """Test linear evaluation: classifiers against plain torch, scores against scikit-learn, access to the test split."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -1,7 +1,5 @@
 """Test the transfer evaluation against the paper's protocol, carried out with scikit-learn, also if interrupted."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

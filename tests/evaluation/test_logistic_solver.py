@@ -1,7 +1,5 @@
 """Test the logistic regressions against the float64 optimum that Newton's method finds, also on separable features."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Check the networks for segmentation and depth: strides, dilations, up-convolutions, and the position of outputs."""
 
-from __future__ import annotations
-
 import copy
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Test that the test split is readable only after a choice has been recorded, and only for the chosen candidate."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test segmentation: updates and loss against plain torch, scores against scikit-learn, resumption, several ranks."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Iterator

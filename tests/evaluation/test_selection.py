@@ -1,7 +1,5 @@
 """Test the choice among candidates, which is recorded before the test split is opened, and the flag for its edge."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test what each task gives without looking at the image, and that runs which are no better record a flag."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

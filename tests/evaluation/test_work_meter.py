@@ -1,7 +1,5 @@
 """Test that the time left of an evaluation covers all its phases, and is known after a few seconds."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.evaluation.work_meter import Phase, WorkMeter

@@ -1,7 +1,5 @@
 """Define the fixture that shortens the runs of the tests of harness/execution."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that what a run finds out against its own numbers reaches the notes on tables, wherever they are built."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check with real runs that no result outlives the encoder, the candidates or the dataset from which it was made."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

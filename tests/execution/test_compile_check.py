@@ -1,7 +1,5 @@
 """Check compiled code before runs, with a CPU in place of a GPU, and execute the runs that read the verdict."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that a finished pretraining keeps its method, which `harness.load_method` returns and `harness clean` frees."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

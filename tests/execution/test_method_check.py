@@ -1,7 +1,5 @@
 """Check that the method check refuses methods whose results would depend on an interruption, and names the cause."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Execute every kind of run on one GPU and on two, and hold its results against the CPU's."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from contextlib import suppress

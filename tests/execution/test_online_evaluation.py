@@ -1,7 +1,5 @@
 """Check a pretraining's kNN accuracy and online classifier, and the picture that a custom one gets."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Execute single runs in this process, and check everything from reading the spec to writing the record."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """Check that datasets are copied once to a node's own disk and verified, and that runs also work without a copy."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Check what a run reports while it executes: its metric log and its progress file."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import Mock

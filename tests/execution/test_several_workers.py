@@ -1,7 +1,5 @@
 """Check the timeout of a run on several workers, and that a run resumed on one worker gives the same numbers."""
 
-from __future__ import annotations
-
 import itertools
 import shutil
 from contextlib import suppress

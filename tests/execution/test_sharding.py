@@ -3,8 +3,6 @@
 Every number from several GPUs rests on this, so these tests are not marked as slow. They share one pair of processes.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Check the smoke test before a sweep: runs use few images, are interrupted once, and measure speed."""
 
-from __future__ import annotations
-
 import errno
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test that a snapshot holds the encoder of its epoch, whatever interrupts the run and however many ranks it has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check that a run logs the load of its CPU and GPU, and that measuring never disturbs the run."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import time

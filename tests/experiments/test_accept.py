@@ -1,7 +1,5 @@
 """Test `make accept`, `make accept-imagenette`, their experiment files, and the similar example on CIFAR-10."""
 
-from __future__ import annotations
-
 import csv
 import subprocess
 from collections.abc import Callable

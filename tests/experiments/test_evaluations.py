@@ -1,7 +1,5 @@
 """Test the evaluations against the papers' protocols, and that a mistake in one is located."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Iterator

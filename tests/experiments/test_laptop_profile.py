@@ -1,7 +1,5 @@
 """Test the laptop profile that users get. Most other tests use its frozen copy, tests/golden/laptop.yaml."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.config.expansion.expand import expand_table

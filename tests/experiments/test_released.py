@@ -1,7 +1,5 @@
 """A table claims the paper's protocol only if its settings are the released ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

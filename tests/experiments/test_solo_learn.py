@@ -1,7 +1,5 @@
 """Test the settings of examples/solo_learn that the comparison of optimizer steps does not cover."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness import Study

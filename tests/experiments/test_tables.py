@@ -1,7 +1,5 @@
 """Test that the tables agree with each other and with the paper: shared runs, printed settings and numbers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import asdict, replace

@@ -1,7 +1,5 @@
 """Check that a plan is executed without Ray, and that a method can be debugged there."""
 
-from __future__ import annotations
-
 import pickle
 import re
 import signal

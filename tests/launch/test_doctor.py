@@ -1,7 +1,5 @@
 """Test the checks of a node by `harness doctor` with faults and hardware that this machine does not have."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

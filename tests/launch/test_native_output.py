@@ -1,7 +1,5 @@
 """Check that the output of native code reaches a run's log, and which lines a failure message shows."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Check the progress display."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Check in which order the runs of a plan become ready, also beside a second command."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check the connection to Ray: problems are reported within seconds, in one sentence."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Check where a local Ray keeps its sockets, whose paths must be short."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import stat

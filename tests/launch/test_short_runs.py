@@ -1,7 +1,5 @@
 """Test how a smoke test divides the images among its runs, and what it says about its duration."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

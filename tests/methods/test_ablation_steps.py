@@ -5,8 +5,6 @@ YAML file, in the `imagenet` profile, in a loss or in the optimizer therefore sh
 Only the encoder, the hidden layers of the heads and the batches are smaller than in the paper.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import re

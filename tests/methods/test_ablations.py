@@ -1,7 +1,5 @@
 """Check every objective on one rank and on two, Table 20's normalisations, and the closed-form predictor."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

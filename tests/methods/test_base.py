@@ -1,7 +1,5 @@
 """Check that a method can have its own parameters, state and number of views, with nothing but `train_step`."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import Tensor, nn

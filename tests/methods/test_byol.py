@@ -1,7 +1,5 @@
 """Check the four kinds of target: which parameters are copied or updated, and where gradients flow."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from typing import Any
@@ -78,7 +76,7 @@ def test_stop_gradient_equals_a_hard_copy() -> None:
     change_weights(hard.online)
     stopped.online.load_state_dict(hard.online.state_dict())
     hard.target.follow(hard.online, 0.0)
-    assert all(map(torch.equal, compared_tensors(hard), compared_tensors(stopped)))
+    assert all(map(torch.equal, compared_tensors(hard), compared_tensors(stopped), strict=True))
 
 
 def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> None:
@@ -89,10 +87,10 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
     target.follow(online, 0.9)
     for now, was, then in zip(target.parameters(), xi, theta, strict=True):
         torch.testing.assert_close(now, 0.9 * was + 0.1 * then)
-    assert all(map(torch.equal, online.parameters(), theta))
+    assert all(map(torch.equal, online.parameters(), theta, strict=True))
     before = copy.deepcopy(list(target.parameters()))
     target.follow(online, 1.0)
-    assert all(map(torch.equal, target.parameters(), before))
+    assert all(map(torch.equal, target.parameters(), before, strict=True))
 
 
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
@@ -102,10 +100,10 @@ def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector)
     update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))
     target.follow(online, 0.5)
-    assert all(map(torch.equal, target.buffers(), before))
+    assert all(map(torch.equal, target.buffers(), before, strict=True))
     target(view)
     update_running_stats([target])
-    assert all(map(torch.equal, target.buffers(), online.buffers()))
+    assert all(map(torch.equal, target.buffers(), online.buffers(), strict=True))
 
 
 def test_constant_target_never_moves() -> None:

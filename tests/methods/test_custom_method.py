@@ -1,7 +1,5 @@
 """Test custom methods, both losses and modules, and compare the examples with their papers and with lightly."""
 
-from __future__ import annotations
-
 import copy
 import math
 import re
@@ -355,7 +353,7 @@ def test_simsiam_equals_its_formula() -> None:
     p1 = method.predictor(z1)
     p2 = method.predictor(z2)
     loss = method.loss(*views)[0]
-    assert loss.item() == pytest.approx(-sum(map(cosine, [*p1, *p2], [*z2, *z1])) / 16, rel=1e-10)
+    assert loss.item() == pytest.approx(-sum(map(cosine, [*p1, *p2], [*z2, *z1], strict=True)) / 16, rel=1e-10)
     targets = [torch.tensor(z.tolist()) for z in (*z2, *z1)]
     expected = -sum(p @ z / p.norm() / z.norm() for p, z in zip([*p1, *p2], targets, strict=True)) / 16
     torch.testing.assert_close(*(torch.autograd.grad(one, next(method.parameters())) for one in (loss, expected)))

@@ -6,8 +6,6 @@ changes after every step instead of every epoch. The running statistics of batch
 them after each view, and we do so once per step.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Iterator

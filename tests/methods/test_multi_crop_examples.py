@@ -1,7 +1,5 @@
 """Check the examples DINO and LeJEPA against the formulas of their papers and against lightly, in float64."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import asdict, replace
 from typing import Any

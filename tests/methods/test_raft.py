@@ -1,7 +1,5 @@
 """Check the RAFT paper's loss and its tangential gradient against their definitions, and the theorems based on them."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Callable

@@ -4,8 +4,6 @@ tests/golden/byol_whole_updates.npz was computed by that code in float64, with a
 Its weights are named `moment|haiku module|name`, such as `online10|projector/linear|w`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Check the common loss of BYOL and SimCLR against the released code, a double loop, and both original losses."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -8,8 +8,6 @@ of 1. Its warm-up starts at a learning rate of 3e-5 instead of 0, and reaches th
 statistics of batch norm are not compared: solo-learn updates them after each view, and we do so once per step.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Check the cross-entropies for smoothed labels and for binary labels (flags) against their definitions."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

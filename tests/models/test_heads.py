@@ -1,7 +1,5 @@
 """Check projector, predictor and classifier: outputs against the released code, norms, and initial weights."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Check batch norm against torch: running statistics, several views in a batch, compiled code, and two processes."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

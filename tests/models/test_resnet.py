@@ -1,7 +1,5 @@
 """Check the encoders against torchvision's, and their sizes and costs."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that damaged safetensors files of this project are refused."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

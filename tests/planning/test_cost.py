@@ -1,7 +1,5 @@
 """Check the cost of a run: its counted operations, the speeds of earlier runs, and what limits a GPU."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import asdict, replace

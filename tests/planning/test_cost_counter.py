@@ -1,7 +1,5 @@
 """Check the counted costs of other libraries' encoders against formulas, and that they are counted only once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

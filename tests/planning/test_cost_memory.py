@@ -1,7 +1,5 @@
 """Check the memory predicted before a run starts against torch's own count for a training step."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from unittest.mock import MagicMock, patch

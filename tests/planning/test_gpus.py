@@ -1,7 +1,5 @@
 """Check the rule that gives each run its GPUs and CPUs, on the paper's tables."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Check experiments/machines.yaml: its assumptions, and the errors for invalid entries."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check a plan: the status and order of its runs, what its tables share, and what its images need."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Check the predicted wall time and disk space against the real scheduler, known bounds, and lists of files."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Check which setting counts (environment variable, site file or default), and what a site file must not contain."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

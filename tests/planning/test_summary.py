@@ -1,7 +1,5 @@
 """Test the summary that begins a run and a dry run."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

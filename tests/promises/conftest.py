@@ -1,7 +1,5 @@
 """The tests here use only the command line and `import harness`, and assert values, so they outlive any rewriting."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A target, a cell, a label or a method means one thing, and a command says if it could have meant another."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

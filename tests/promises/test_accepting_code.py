@@ -1,7 +1,5 @@
 """`accept-code` keeps results after a harmless edit, says so wherever they are shown, and hides no other change."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import replace

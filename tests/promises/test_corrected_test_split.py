@@ -1,7 +1,5 @@
 """Correcting the test split updates the scores of pretraining runs without repeating the pretraining."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test a Python file as the augmentation pipeline: run keys, errors, training runs and reports."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

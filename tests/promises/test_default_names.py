@@ -1,7 +1,5 @@
 """A default name follows from the content and the inputs of an experiment, so no other experiment gets it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

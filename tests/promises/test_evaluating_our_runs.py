@@ -1,7 +1,5 @@
 """`evaluate NAME` shares the pretraining runs of an experiment. Any other use of our encoders copies the weights."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

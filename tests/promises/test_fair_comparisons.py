@@ -3,8 +3,6 @@
 How a search picks and repeats each method's winner is held in study/test_search.py.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Lost nodes need a cluster: end_to_end/test_nodes.py and cluster/test_real_slurm.
 end_to_end/test_chaos.py has a sweep with a fault of every kind.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

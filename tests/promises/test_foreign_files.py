@@ -5,8 +5,6 @@ command line in security/test_foreign_homes.py and security/test_working_folder.
 commands/test_mlflow.py. The other files of security/ have many more attacks on each reader.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The four uses that the README shows, with real but short runs; test_whole_table.py has a table on Ray."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

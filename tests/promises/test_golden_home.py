@@ -4,8 +4,6 @@ tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretrainin
 20, a failed evaluation, the MLflow store, and the table made at that time. Never regenerate small.tar.gz.
 """
 
-from __future__ import annotations
-
 from harness.cli import main
 from tests.support.checkout import Checkout, csv_matches_golden
 

@@ -1,7 +1,5 @@
 """What a table and its summary say about the runs agrees with their specs."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import replace

@@ -3,8 +3,6 @@
 More mistakes meet the command line in test_cli.py and study/test_study.py, and `--submit` in commands/test_submit.py.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stale results are never shown silently: after an edit, they are either not used or come with a warning."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

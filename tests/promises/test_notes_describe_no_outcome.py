@@ -1,7 +1,5 @@
 """A fixed note is printed whatever the results are, so it may only describe the setup or quote a publication."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A value means the same in a recipe, in `--set` and in a grid, and is never changed or dropped silently."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from functools import reduce

@@ -1,7 +1,5 @@
 """Overrides are applied exactly as given, and a name refers to the experiment that is saved under it."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

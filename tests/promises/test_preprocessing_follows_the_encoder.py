@@ -1,7 +1,5 @@
 """The augmentation style, interpolation and normalisation of an encoder reach its evaluations and its exported file."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

@@ -4,8 +4,6 @@ tests/support/stress/random_commands.py has the commands, and command_model.py t
 seed and the commands that led to it.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

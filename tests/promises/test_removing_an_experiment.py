@@ -1,7 +1,5 @@
 """`harness clean NAME` deletes the folder of that experiment, and no run."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

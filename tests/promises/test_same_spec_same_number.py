@@ -5,8 +5,6 @@ training/test_trajectories.py, whole updates in methods/test_released_updates.py
 version in test_golden_home.py.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A saved experiment holds all that is needed to repeat it, and changes only by --replace."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Test a search: what it declares, which combination it chooses, and how it continues."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

@@ -5,8 +5,6 @@ training/test_step_cost.py, and the host's work in training/test_step_cost.py. T
 the numba kernels: test_whole_table.py shows that FFCV reads, and data/augmentation/ tests the kernels.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A file that this version cannot read gets an error with a remedy, and neither the file nor any result is lost."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

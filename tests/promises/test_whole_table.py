@@ -3,8 +3,6 @@
 The short table checks that the parts work together. The long one trains until the methods can be told apart.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Fixtures that build tables for the reporting tests, from fixed or generated results."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Check the intervals of differences against scipy, and what tables say of a comparison with their baseline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

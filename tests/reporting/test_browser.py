@@ -1,7 +1,5 @@
 """Check the HTML page of results in a real browser: layout, filters, dialogs, keyboard, printing, no console errors."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

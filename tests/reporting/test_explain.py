@@ -1,7 +1,5 @@
 """Check the output of `harness explain`: the runs, results and specs of a cell."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

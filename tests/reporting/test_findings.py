@@ -1,7 +1,5 @@
 """Check the table of findings on simulated reproductions and on recorded results."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -1,7 +1,5 @@
 """Check the columns and metric names of `harness.results`, and how it collects the candidates of a fine-tuning."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

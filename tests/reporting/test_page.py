@@ -1,7 +1,5 @@
 """Check that the HTML page shows what the tables contain, escapes all texts, and loads nothing from the network."""
 
-from __future__ import annotations
-
 import base64
 import csv
 import json

@@ -1,7 +1,5 @@
 """Check by simulation that runs which scatter around the papers' own numbers look like a successful reproduction."""
 
-from __future__ import annotations
-
 import csv
 from collections import defaultdict
 from collections.abc import Callable

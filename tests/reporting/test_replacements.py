@@ -1,7 +1,5 @@
 """Check how tables report the settings that a profile replaces."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Check how seeds become a number, and when it differs from the paper's: against scipy and by simulation."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable

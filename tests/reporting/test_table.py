@@ -4,8 +4,6 @@ The tests calculate the expected numbers of the table independently, in the simp
 contain runs in every state, numbers that are not finite, missing seeds, and unrelated runs of other profiles.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import sys

@@ -1,7 +1,5 @@
 """Check that torch, Triton and numba load no compiled code from a folder that another user can write."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import stat

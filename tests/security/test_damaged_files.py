@@ -4,8 +4,6 @@ The corpus is a fixed set of damaged files. Hypothesis adds thousands more, whic
 `pytest --hypothesis-profile=search`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import io
@@ -300,7 +298,7 @@ def is_refused(read: Read, folder: Path, path: Path, content: bytes) -> bool:
     try:
         with contextlib.redirect_stdout(io.StringIO()):
             read(folder)
-    except (UserError, MemoryError):
+    except UserError, MemoryError:
         return True
     finally:
         path.write_bytes(whole)

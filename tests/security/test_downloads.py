@@ -1,7 +1,5 @@
 """Check `harness prepare --download`, with torchvision and huggingface_hub, against a local server."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

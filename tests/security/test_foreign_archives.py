@@ -1,7 +1,5 @@
 """Check that untrusted archives cannot write outside their folder or fill the disk."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import stat

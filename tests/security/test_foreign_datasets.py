@@ -1,7 +1,5 @@
 """Check untrusted datasets: files that refer to other files, crash a library, or try to run code."""
 
-from __future__ import annotations
-
 import io
 import json
 import struct

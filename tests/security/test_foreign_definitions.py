@@ -1,7 +1,5 @@
 """Check that an experiment in a results file can neither reach a file outside of itself nor have its code executed."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from dataclasses import asdict, fields, replace

@@ -1,7 +1,5 @@
 """Work in a download that brings a home or a checkout, and check that none of its code is executed."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

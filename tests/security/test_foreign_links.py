@@ -1,7 +1,5 @@
 """Plant symbolic links where a download can, and check that no output reaches the user's files through them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check that untrusted pickles run no code, and reach no memory but their own."""
 
-from __future__ import annotations
-
 import io
 import os
 import pickle

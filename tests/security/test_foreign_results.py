@@ -1,7 +1,5 @@
 """Check that untrusted results files are read as plain data with limits, and refused in one sentence if invalid."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check that reading results from an MLflow server or SQLite file tells the server nothing, and changes no file."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

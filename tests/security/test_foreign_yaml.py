@@ -1,7 +1,5 @@
 """Check that untrusted YAML is read as plain data with limits, and refused quickly in one sentence if invalid."""
 
-from __future__ import annotations
-
 import tracemalloc
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check that text of unknown origin cannot control a terminal, or run anything in a spreadsheet, LaTeX or Markdown."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

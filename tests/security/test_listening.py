@@ -1,7 +1,5 @@
 """Check that other machines cannot reach the local Ray of a sweep, and that other users cannot reach its files."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

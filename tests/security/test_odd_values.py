@@ -4,8 +4,6 @@ test_damaged_files.py damages bytes, which rarely gets past the syntax. There is
 tries a fixed sample of the combinations of place and value, and `make soak` tries more.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

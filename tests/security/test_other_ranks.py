@@ -1,7 +1,5 @@
 """Check that a process that joins a run as a rank cannot run code in the other ranks; torch lets anyone join."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Check that names from users or files cannot lead to paths outside the intended folder."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

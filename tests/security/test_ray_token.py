@@ -1,7 +1,5 @@
 """Check that other users cannot learn the token with which Ray accepts code."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """Check that passwords in addresses are never printed or stored, whether or not a server answers."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

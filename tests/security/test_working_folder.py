@@ -1,7 +1,5 @@
 """Plant modules, settings and libraries in the working folder, as a download may do, and check that none is used."""
 
-from __future__ import annotations
-
 import json
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """Try invalid values for every numeric setting of every spec, so that a new setting without bounds fails here."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import is_dataclass, replace

@@ -1,7 +1,5 @@
 """Check which candidates the declared tables compare."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.config.expansion.expand import expand_table

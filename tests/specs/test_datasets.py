@@ -1,7 +1,5 @@
 """Test how datasets are found by their names."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

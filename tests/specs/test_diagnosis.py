@@ -1,7 +1,5 @@
 """Test the diagnosis of a pretraining run from its reported metrics."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Check the conversion of a mapping to the spec of its kind."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.core.from_dict import StructureError

@@ -1,7 +1,5 @@
 """Test the settings read from a method's file, and how its recipe interacts with profiles and overrides."""
 
-from __future__ import annotations
-
 from contextlib import chdir
 from pathlib import Path
 from typing import Any

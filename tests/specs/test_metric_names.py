@@ -1,7 +1,5 @@
 """Test the translation between the stored and the shown names of metrics."""
 
-from __future__ import annotations
-
 from harness.config.expansion.resolve import list_metric_names
 from harness.specs.metric_names import read_metric_name, shown_name, stored_name
 

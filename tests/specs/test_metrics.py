@@ -1,7 +1,5 @@
 """Test the metrics that tables print."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.config.expansion.resolve import list_metric_names

@@ -1,7 +1,5 @@
 """Test which settings change a run key and which do not, and that the recorded keys of all tables are unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Check that pretraining accepts any backbone, from scratch or with given weights, and that its result can be used."""
 
-from __future__ import annotations
-
 import importlib
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test that a study checks a custom method once, before it saves an experiment, prepares data or starts Ray."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock

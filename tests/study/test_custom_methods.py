@@ -1,7 +1,5 @@
 """Test `harness sweep --method`: which runs it needs after an edit, and which mistakes it reports."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test commands when some datasets are not prepared: only the cells that need these datasets have no result."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

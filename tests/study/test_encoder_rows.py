@@ -1,7 +1,5 @@
 """Test `--encoder`, which repeats BYOL's row in a copy of a table of the paper."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

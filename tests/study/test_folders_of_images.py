@@ -1,7 +1,5 @@
 """Test experiments on folders of images, with and without labels, mostly through the example for photographs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

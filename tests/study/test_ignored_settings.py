@@ -1,7 +1,5 @@
 """Test that every setting is applied, or refused if it affects no run of a command."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that `model.init` reaches the untrained baseline, and the encoders that an import defines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that results survive a forgotten variable, a changed recipe and a pull."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from dataclasses import replace

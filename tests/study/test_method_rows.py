@@ -1,7 +1,5 @@
 """Test `--method`, which repeats BYOL's row or column in a copy of a table of the paper."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

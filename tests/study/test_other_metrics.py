@@ -1,7 +1,5 @@
 """Test evaluations whose main score is an error rate, which is better if lower, or an NMI, which is no accuracy."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -173,7 +171,7 @@ def test_a_small_test_split_gives_an_interval_only_for_a_share_of_images(
         line for line in str(report_study(study.resolved)).splitlines() if mentions(line, facts.test_images, "digits")
     ]
     assert len(lines) == len(named)
-    assert all(map(mentions, lines, named))
+    assert all(map(mentions, lines, named, strict=True))
 
 
 def measure_error(size: int, train: Any, scored: Any) -> float:

@@ -1,7 +1,5 @@
 """Test that `harness run` runs only the selected cells and reports the whole table."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import sys

@@ -1,7 +1,5 @@
 """Test `--snapshot-every`, and the commands that take snapshots: evaluate, export, plan and clean."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that every command accepts every target and option, and that custom files work alongside built-in files."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from itertools import product

@@ -1,7 +1,5 @@
 """Test a recipe with a grid: what is saved, which runs it needs, and which results its table shows."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test how the names on the command line select tables, figures and cells."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

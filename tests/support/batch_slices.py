@@ -1,7 +1,5 @@
 """Simulate ranks in one process: each rank has a slice of the batch, and can gather the whole batch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from torch import Tensor

@@ -1,7 +1,5 @@
 """Compute an encoder's features of a whole split without the data loader, as a reference for evaluations."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch import Tensor

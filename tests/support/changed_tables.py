@@ -1,7 +1,5 @@
 """Make changed copies of tables and table specs, to see what one fact adds to an output."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any

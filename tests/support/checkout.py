@@ -1,7 +1,5 @@
 """Create a temporary checkout with its own HARNESS_HOME, and run harness commands in it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

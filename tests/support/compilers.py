@@ -1,7 +1,5 @@
 """Mock the GPU compiler: backends of torch.compile that generate no kernels, some of them faulty."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any

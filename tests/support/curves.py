@@ -1,7 +1,5 @@
 """Read the metrics of a run without its speed, which differs whenever the run is repeated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.tracking.records import MetricLog

@@ -1,7 +1,5 @@
 """Change what the name of a dataset means for the time of a test, and watch the files of a dataset."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Let the storage fail in this process."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -3,8 +3,6 @@
 The libraries are imported inside the functions, because this takes many seconds.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 from pathlib import Path

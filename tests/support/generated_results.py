@@ -1,7 +1,5 @@
 """Generate results and curves by a fixed rule, so that tests know every number that a table or figure must show."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace

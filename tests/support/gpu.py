@@ -1,7 +1,5 @@
 """Helpers for the tests marked `gpu`, which run on real GPUs or on those of mock_cuda."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager

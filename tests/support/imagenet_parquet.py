@@ -1,7 +1,5 @@
 """Write synthetic ImageNet in the form that Hugging Face distributes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyarrow as pa

@@ -4,8 +4,6 @@ pyproject.toml loads this file as a pytest plugin, so that it takes effect befor
 imported. All fixtures and subprocesses inherit the environment that it sets.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

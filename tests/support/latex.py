@@ -1,7 +1,5 @@
 """Compile a document with pdflatex, and read from its log what a publisher would object to."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

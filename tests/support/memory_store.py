@@ -1,7 +1,5 @@
 """Keep the results of runs in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

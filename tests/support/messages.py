@@ -1,7 +1,5 @@
 """Check which names and values a message contains, so that a test does not depend on the sentence around them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

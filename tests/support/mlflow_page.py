@@ -1,7 +1,5 @@
 """Look at MLflow with its own client, as the saved view of an experiment does."""
 
-from __future__ import annotations
-
 import json
 
 from mlflow import MlflowClient

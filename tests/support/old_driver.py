@@ -1,7 +1,5 @@
 """Make torch behave as on a machine whose GPU has a driver that is too old for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

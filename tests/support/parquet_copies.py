@@ -1,7 +1,5 @@
 """Write small copies of public datasets, in the parquet files of Hugging Face."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path

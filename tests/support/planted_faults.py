@@ -1,7 +1,5 @@
 """Plant faults at the end of runs, and check that `harness smoke-test` reports them."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

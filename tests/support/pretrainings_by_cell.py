@@ -1,7 +1,5 @@
 """Look up the pretraining runs of a table by the ids of their cells."""
 
-from __future__ import annotations
-
 from harness.config.expansion.table_spec import TableSpec
 from harness.specs.pretraining import PretrainSpec
 

@@ -1,14 +1,10 @@
 """Start a process in a test, and wait for what it does."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, TypeVar
-
-Found = TypeVar("Found")
+from typing import Any
 
 
 class Child(subprocess.Popen[Any]):
@@ -22,7 +18,7 @@ class Child(subprocess.Popen[Any]):
             self.kill()
         super().__exit__(kind, error, traceback)
 
-    def until(self, condition: Callable[[], Found], every_s: float = 0.05) -> Found:
+    def until[Found](self, condition: Callable[[], Found], every_s: float = 0.05) -> Found:
         """Wait until a function returns a true value and return that value; fail if the process exits first."""
         while not (value := condition()):
             assert self.poll() is None, self.communicate()

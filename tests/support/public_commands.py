@@ -1,7 +1,5 @@
 """Make short real runs, and observe them from outside: through JSON, CSV and torch's own hooks."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Run a function in several processes, as the ranks of a run, or pretend that this process is a rank."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import tempfile

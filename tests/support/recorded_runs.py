@@ -1,7 +1,5 @@
 """Give tests recorded runs of the frozen laptop profile."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.config.expansion.expand import expand_table

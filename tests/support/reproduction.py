@@ -1,7 +1,5 @@
 """Simulate a reproduction at the papers' scale, whose seeds scatter around the published numbers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 

@@ -1,7 +1,5 @@
 """Build a report in which runs of every state occur, with random but reproducible numbers near the paper's."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import Any

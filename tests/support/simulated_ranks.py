@@ -1,18 +1,13 @@
 """Compute a score on several ranks that run one after the other in this process, without starting processes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import torch
 from torch import Tensor
 
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
-
-T = TypeVar("T")
 
 
 class Sums:
@@ -42,11 +37,11 @@ class Simulated(Ranks):
     def sum_counts(self, counts: Tensor) -> Tensor:
         return self.sums.of(self.plan.rank, counts)
 
-    def rank0_first(self, function: Callable[[], T]) -> T:
+    def rank0_first[T](self, function: Callable[[], T]) -> T:
         return function()
 
 
-def score_on_ranks(world: int, score: Callable[[Ranks], T]) -> list[T]:
+def score_on_ranks[T](world: int, score: Callable[[Ranks], T]) -> list[T]:
     """Return the scores that each of `world` ranks finds.
 
     Each rank runs twice: first to contribute its values, then to receive the sums.

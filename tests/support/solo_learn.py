@@ -4,8 +4,6 @@ A ResNet-18 is too large to store. So both sides generate the same inputs, and t
 tensor. numpy's RandomState gives the same numbers in every version.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Declare sweeps, searches and evaluations of imported encoders without executing their runs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

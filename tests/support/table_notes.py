@@ -1,7 +1,5 @@
 """Read the notes on a table without their headings."""
 
-from __future__ import annotations
-
 from harness.reporting.formats.notes import note_sections
 from harness.reporting.table import Table
 

@@ -1,7 +1,5 @@
 """Keep a few cases of a parametrised test in its own tier, and leave the other cases to `make soak`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

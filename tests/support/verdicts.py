@@ -1,7 +1,5 @@
 """The package's words for each kind of verdict, taken from obvious cases; a golden file records them for review."""
 
-from __future__ import annotations
-
 from statistics import mean
 
 from harness.reporting.findings import Finding, Judgement, _judge_collapse

@@ -1,7 +1,5 @@
 """Write the records and curves of runs into a results directory, without running anything."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Edit YAML files in tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check the audit of dependencies: it fails for known vulnerabilities, and reports a database that does not answer."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

@@ -1,7 +1,5 @@
 """Check that make passes each documented variable on to the harness, and refuses any other."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Test what `make` installs and when, with programs in the place of uv and Python that install nothing."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

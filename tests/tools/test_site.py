@@ -1,7 +1,5 @@
 """Check the sources that tools/site/ writes for Sphinx; `make docs` builds the site itself."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

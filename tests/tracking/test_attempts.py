@@ -1,7 +1,5 @@
 """Check that only one process works on a run, and that a process mistaken for dead cannot change the run's result."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Check which files `harness clean` may delete, and how it retires runs."""
 
-from __future__ import annotations
-
 import errno
 import subprocess
 import sys

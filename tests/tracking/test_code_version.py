@@ -1,7 +1,5 @@
 """Check which changes of the code alter its digest, and which commit a record names."""
 
-from __future__ import annotations
-
 import ast
 import os
 import pickle

@@ -6,8 +6,6 @@ the real functions on real files, and stop before each file operation that anoth
 considers the other one dead, and can take over the run at any time, although the other owner still continues.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import os

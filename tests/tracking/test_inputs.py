@@ -1,7 +1,5 @@
 """Check that no command shows a result whose inputs have changed, wherever it reads the results."""
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Check that runs and MLflow's file work on storage with client caches, or without file locks."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import io

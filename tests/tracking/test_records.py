@@ -1,7 +1,5 @@
 """Check that records, specs and logs of metrics are read back exactly, and that damaged ones are named."""
 
-from __future__ import annotations
-
 import json
 import math
 import tempfile

@@ -1,7 +1,5 @@
 """Test how results are exported to a file, and how reports read them from it."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import math

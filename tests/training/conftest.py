@@ -1,7 +1,5 @@
 """Run the training tests on one thread, so that sums are always computed in the same order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

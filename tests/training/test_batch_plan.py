@@ -1,7 +1,5 @@
 """Check that the number of ranks does not change which images of an update share batch-norm statistics."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

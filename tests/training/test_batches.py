@@ -1,7 +1,5 @@
 """Check the batches of an update: their images on any number of ranks, their views, and their prefetching."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager

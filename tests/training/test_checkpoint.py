@@ -1,7 +1,5 @@
 """Check that checkpoints are written atomically and that an older one is always kept."""
 
-from __future__ import annotations
-
 import itertools
 import resource
 from collections.abc import Callable

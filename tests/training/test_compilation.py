@@ -1,7 +1,5 @@
 """Check that compiled networks compute the same, and that their comparison finds planted faults, but no rounding."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Callable

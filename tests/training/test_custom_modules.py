@@ -1,7 +1,5 @@
 """Check the examples and other modules of users on two processes, on a GPU, in float16 and compiled."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Check the observers of a pretraining: collapse, the directions of RAFT's Figure 3, the online classifier."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 

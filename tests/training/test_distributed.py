@@ -1,7 +1,5 @@
 """Check that two processes make the same updates as one: gradients, losses, parameters, buffers and target network."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch

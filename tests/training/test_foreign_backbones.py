@@ -1,7 +1,5 @@
 """Check that the models of timm are pretrained like our ResNets: in several processes, and compiled."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check views of different sizes on their way through the feed, the networks and the cost model."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, replace
 
 import pytest

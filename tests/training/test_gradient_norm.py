@@ -1,7 +1,5 @@
 """Check the logged norm of the gradient against autograd's gradient of the whole update."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

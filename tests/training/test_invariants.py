@@ -1,7 +1,5 @@
 """Check the invariants of the first updates by violating each of them."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Check LARS against updates of the released code, and for mistakes that other implementations make."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import torch

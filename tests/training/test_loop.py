@@ -1,7 +1,5 @@
 """Check that a run interrupted at any point ends exactly like an undisturbed one."""
 
-from __future__ import annotations
-
 import functools
 import math
 import time

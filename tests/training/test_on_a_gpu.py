@@ -1,7 +1,5 @@
 """Check that updates on a GPU equal those on the CPU, and that the CPU never waits for the device."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext

@@ -1,7 +1,5 @@
 """Check the optimizers against their formulas, with multipliers, exclusions from weight decay, and clipping."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Check training in bfloat16 and float16 against float32, and float16's overflows, on the CPU and a GPU."""
 
-from __future__ import annotations
-
 import copy
 import math
 import resource

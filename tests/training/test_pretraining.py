@@ -1,7 +1,5 @@
 """Check a supervised pretraining against plain torch, and that calibrated batch norms keep an encoder's features."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Check the schedules of learning rate and tau against BYOL's released code, and at their first and last update."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

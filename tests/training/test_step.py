@@ -1,7 +1,5 @@
 """Check single updates: gradient, order of operations, and which parts change."""
 
-from __future__ import annotations
-
 import copy
 import math
 from dataclasses import replace

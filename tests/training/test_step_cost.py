@@ -1,7 +1,5 @@
 """Check the cost of an update by counting it: kernels, memory traffic, and the host's work. This needs no GPU."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

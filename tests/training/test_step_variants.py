@@ -1,7 +1,5 @@
 """Compare every variant of the harness's BYOL update, in every precision, with a simple version in plain torch."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import math

@@ -6,8 +6,6 @@ Because double precision takes twice the time, each update has only half as many
 Run `python tests/training/test_trajectories.py` to record the updates again after an intended change.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from dataclasses import replace

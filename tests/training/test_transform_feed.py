@@ -1,7 +1,5 @@
 """Check the views that a custom transform gives to a training, and the worker processes that make them."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import random

@@ -4,8 +4,6 @@ Of the harness, they use only parts that other tests hold against an outside tru
 of one image's augmentations and their application. Which seed, epoch, image and setting goes where is written anew.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Execute whole runs on a few generated images, and read what they have left."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, replace
 from pathlib import Path

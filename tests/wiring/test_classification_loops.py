@@ -1,7 +1,5 @@
 """Compare whole evaluations on classes with plain loops: linear probe, fine-tuning, logistic regression and kNN."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from typing import Any

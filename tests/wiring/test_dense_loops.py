@@ -4,8 +4,6 @@ These evaluations have no setting for float64; their networks get it as torch's 
 `tf32` only sets torch's switch, which the pretraining before them has cleared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Run the examples in the docstrings of the package."""
 
-from __future__ import annotations
-
 import doctest
 import importlib
 

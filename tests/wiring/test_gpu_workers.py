@@ -3,8 +3,6 @@
 Ray is not started. Tune and Train are replaced by loops in this process, and workers note their run without training.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Compare whole pretraining runs with a plain loop that is written from the papers."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

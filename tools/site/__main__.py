@@ -1,7 +1,5 @@
 """Write the sources of the site into the folder that the command line names."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

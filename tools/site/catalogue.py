@@ -1,7 +1,5 @@
 """Write docs/catalogue.md: the question, command, data and predicted cost of every table and figure."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -5,8 +5,6 @@ one folder. So each linked file is copied there (a source file becomes a page of
 updated. Sphinx then checks the anchors.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Draw docs/results/collapse.png from the recorded runs of Table 5b on CIFAR-10."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pandas as pd

@@ -1,7 +1,5 @@
 """Generate the pages of the reference from the Makefile, the command line's parsers and the docstrings."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections import defaultdict

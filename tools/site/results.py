@@ -1,7 +1,5 @@
 """Write docs/results/laptop/: one page with the findings, tables and figures of the recorded runs, and their PDF."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Define a cell: one configuration of a table, with the runs of each of its seeds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property

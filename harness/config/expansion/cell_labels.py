@@ -1,7 +1,5 @@
 """Name the cells of a table: by the user's labels, or else by what differs between the cells."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Describe the setup of a table's runs in sentences, for the table's notes and for the notices before a run."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Find how the specs of a cell differ from the paper's protocol, and which values the profile has scaled."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 

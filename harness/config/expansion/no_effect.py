@@ -4,8 +4,6 @@ A value has no effect if the cell's specs are the same without it. For example, 
 has no trust coefficient. In a comparison, such a value applies to the other cells.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import reduce

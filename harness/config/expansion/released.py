@@ -1,7 +1,5 @@
 """Find the built-in files that were edited after the release, and so no longer state the papers' protocols."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection

@@ -4,8 +4,6 @@ The values at the paper's scale are merged first, then the profile's replacement
 values. The result is converted to a spec, whose canonical form resets every setting that does not apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, fields, replace

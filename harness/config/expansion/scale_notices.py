@@ -1,7 +1,5 @@
 """Tell the user before any run how the profile and the table treat their values."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apply a profile's rules to the values of a run at the paper's scale."""
 
-from __future__ import annotations
-
 import fnmatch
 import math
 from collections.abc import Hashable, Iterable, Mapping

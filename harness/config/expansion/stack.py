@@ -1,7 +1,5 @@
 """Stack the layers of a run: built-in files, the method, the user's files, the cell, and the overrides."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, fields

@@ -5,8 +5,6 @@ model.encoder=mine              takes only the architecture, and starts from ran
 model.encoder=timm/resnet18     needs no import, because timm builds the network by its name
 """
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Any
 

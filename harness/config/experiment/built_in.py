@@ -1,7 +1,5 @@
 """Read the papers' tables from experiments/tables."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@
 row, and repeats the row for each combination in the grid.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import re

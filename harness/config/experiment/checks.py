@@ -1,7 +1,5 @@
 """Check that the keys of an experiment do not contradict each other."""
 
-from __future__ import annotations
-
 from harness.config.experiment.definition import (
     MAX_SEEDS,
     NO_EVALUATION,

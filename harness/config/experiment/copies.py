@@ -11,8 +11,6 @@ A copy's folder is named by the hash of its content, which for Python files igno
 names of experiments contain `hash_experiment`, so a change to these hashes gives every sweep a new name.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Sequence
@@ -141,7 +139,7 @@ def read_originals(folder: Path) -> dict[str, Original]:
     """Return the user's files that were copied into a folder, by their absolute paths."""
     try:
         originals = from_dict(_OriginalsFile, json.loads(read_file(folder / ORIGINALS_FILE)))
-    except (FileNotFoundError, RecursionError, ValueError):  # the originals are needed only for warnings
+    except FileNotFoundError, RecursionError, ValueError:  # the originals are needed only for warnings
         return {}
     return {follow_project(path, originals.project): original for path, original in originals.files.items()}
 

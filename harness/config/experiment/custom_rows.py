@@ -4,8 +4,6 @@ A method's recipe modifies BYOL's recipe, and a recipe file replaces it. The set
 take precedence, so that the table's caption and labels stay correct.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 file_keys.py builds an experiment from the keys of a file, checks.py validates it, and writing.py gives its file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal

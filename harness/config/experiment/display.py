@@ -1,7 +1,5 @@
 """Define how the results of an experiment are shown."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -12,8 +12,6 @@ of a command, are merged into that experiment by these rules:
 | all others                                 | replaced                                                           |
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, fields, replace

@@ -1,7 +1,5 @@
 """Give methods, rows, settings, values and datasets the names that tables and captions show."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

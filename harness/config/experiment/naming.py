@@ -1,7 +1,5 @@
 """Derive an experiment's default name from its content: a short stem and a short hash, as in `byol-tau-3f2a`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from contextlib import suppress

@@ -11,8 +11,6 @@
 Options do not change the kind: `harness run mine --seeds 3` derives an experiment from a saved one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

@@ -10,8 +10,6 @@ That is a mistake in a user's file. It is intended if an option such as `--set l
 file of such an experiment has `overrides_cells: true`, and is read without this check.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.config.experiment.definition import (

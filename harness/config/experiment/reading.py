@@ -1,7 +1,5 @@
 """Load the experiments that are not built in: a user's file, a saved experiment, or an exported one."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Collection, Iterable, Iterator

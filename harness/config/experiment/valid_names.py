@@ -1,7 +1,5 @@
 """Decide which names a user may give to an experiment."""
 
-from __future__ import annotations
-
 import re
 
 from harness.config.experiment.built_in import table_ids

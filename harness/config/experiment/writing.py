@@ -1,7 +1,5 @@
 """Turn an experiment into the content of its YAML file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, replace

@@ -1,7 +1,5 @@
 """Rewrite the settings in a file or in options with their full names, so that other code sees no short name."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Mapping

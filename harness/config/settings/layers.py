@@ -1,7 +1,5 @@
 """Define layers, which map the full names of settings to values, and merge them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Read the settings that a custom method gives in `@method(recipe={...})`, which accept the same names as `--set`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -13,13 +13,11 @@
 This file only matches text. scope.py knows which settings the runs have, and chooses among the matches.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import fields
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.core.text import join_words
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
@@ -63,10 +61,9 @@ SECTIONS = ("data", "model", "objective", "optimizer", "schedule")  # of a pretr
 _FOREIGN_SECTIONS = (f"{METHOD_SETTINGS_KEY}.", "model.arguments.")  # a custom method or timm names these settings
 OPEN_SECTIONS = (*_FOREIGN_SECTIONS, f"{FURTHER_VIEWS}.")  # these settings differ between recipes
 CLEARABLE_SECTIONS = ("arguments", "further")  # the user chooses the names in them, and `{}` removes all
-T = TypeVar("T")
 
 
-def split_views(values: Mapping[str, T]) -> dict[str, T]:
+def split_views[T](values: Mapping[str, T]) -> dict[str, T]:
     """Apply an augmentation setting without a view to both main views, unless a view has its own value.
 
     >>> split_views({"data.views.blur_prob": 0, "data.views.first.blur_prob": 1})

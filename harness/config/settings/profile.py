@@ -1,7 +1,5 @@
 """Read profiles, whose rules scale the paper's settings down to a compute budget. scaling.py applies the rules."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, make_dataclass, replace

@@ -3,8 +3,6 @@
 These files accept the same names as `--set`, nested or dotted, and may extend another file of their kind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 For example, `evaluate.lr` is `evaluate.learning_rates` for a linear probe, and is unknown for k-NN.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cache, cached_property

@@ -1,7 +1,5 @@
 """Define the search space of a hyperparameter search, and list its trials."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

@@ -20,8 +20,6 @@ Travel and horizon vary far less between published recipes than the step size an
 specify travel and horizon.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import replace

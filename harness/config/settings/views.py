@@ -1,7 +1,5 @@
 """Read presets of augmentations: the files in experiments/views, a user's views file, or a Python transform."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any

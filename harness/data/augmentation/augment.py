@@ -9,8 +9,6 @@ The two styles differ in brightness, contrast, saturation and the padding of the
 solarization.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ The red, green and blue values of an image stay in the second-level cache of a C
 last. Only the operations that were randomly selected for an image are computed.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from typing import Any

@@ -3,8 +3,6 @@
 On CPUs, if numba is installed, crop_numba.py replaces the torch operations, and tests check that the results agree.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ This is the paper's resizing. If a function gets a `resize_filter`, resample_num
 function separately for the argument None, and leaves out the other branch, so a run compiles only the code it uses.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

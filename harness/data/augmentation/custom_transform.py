@@ -1,7 +1,5 @@
 """Execute a user's transform on a PIL image, with random numbers that depend only on the seed, epoch and image."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Define the filters that the operations in torch and their compiled versions share."""
 
-from __future__ import annotations
-
 from harness.specs.style import PAPER_STYLE, ViewStyle
 
 # whether a filter for resizing is bicubic (otherwise it is bilinear), and whether it antialiases

@@ -5,8 +5,6 @@ any machine. numpy.random.Philox is the same generator, but it can only process 
 arbitrary ones.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

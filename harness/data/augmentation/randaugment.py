@@ -8,8 +8,6 @@ As in that code, posterize and solarize get weaker with the magnitude, and the c
 unchanged at half of the full magnitude. torchvision's RandAugment differs in all of this.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Callable

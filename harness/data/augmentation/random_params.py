@@ -6,8 +6,6 @@ computed from its own random number, so changing the probability or range of one
 parameter.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 from enum import IntEnum, auto, unique

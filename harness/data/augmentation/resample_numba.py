@@ -5,8 +5,6 @@ The code first resizes the rows, rounds and clips the result to uint8, and then 
 two passes for some tall crops, which matters only where the bicubic filter overshoots black or white.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

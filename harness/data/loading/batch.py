@@ -1,7 +1,5 @@
 """Define a batch of cropped images with their labels and augmentations, and the request for loading it."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -77,7 +75,7 @@ def batch_requests(
 
 def fetch_batches(
     beton: Beton, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-) -> Generator[BatchRequest, None, None]:
+) -> Generator[BatchRequest]:
     """Yield each of the `batch_requests` once its images match their checksums, while threads read the next."""
     with closing(read_ahead(beton, order)) as cached:
         for request in batch_requests(beton, order, batch, size, draw_params):
@@ -87,7 +85,7 @@ def fetch_batches(
             yield request
 
 
-def read_ahead(beton: Beton, order: Integers) -> Generator[int, None, None]:
+def read_ahead(beton: Beton, order: Integers) -> Generator[int]:
     """Yield each position in `order` once its image is in the page cache, while threads read the next images.
 
     Reads from network storage must overlap, because each takes milliseconds. `posix_fadvise` would need no threads, but

@@ -1,12 +1,9 @@
 """Load whole images with their targets, which are boxes, masks or depths."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 import numpy as np
 from torch import Tensor
@@ -18,11 +15,9 @@ from harness.data.loading.loader import PREFETCH_BATCHES, decode_image
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 
-ExampleT = TypeVar("ExampleT")
-
 # A function that processes a loaded image. The arguments of a `Transform` function are the image's index in the
 # requested sequence, its number in the dataset, its pixels (H, W, 3) and its target.
-Transform = Callable[[int, int, Tensor, bytes], ExampleT]
+type Transform[ExampleT] = Callable[[int, int, Tensor, bytes], ExampleT]
 
 _DENSE_KEY = 3  # part of the key of the random number generator; shuffling and views use other values
 
@@ -39,7 +34,9 @@ class DenseLoader:
     def __len__(self) -> int:
         return len(self.numbers)
 
-    def batches(self, order: Integers, batch: int, transform: Transform[ExampleT]) -> Iterator[list[ExampleT]]:
+    def batches[ExampleT](
+        self, order: Integers, batch: int, transform: Transform[ExampleT]
+    ) -> Iterator[list[ExampleT]]:
         """Call `transform` for the images at the positions in `order`, and yield its results in batches.
 
         The last batch may be smaller. Several threads decode images and call `transform` for a few batches in advance.
@@ -54,7 +51,7 @@ class DenseLoader:
         """Stop the threads that decode images."""
         self._pool.shutdown(cancel_futures=True)
 
-    def _load_example(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
+    def _load_example[ExampleT](self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
         at = int(order[place])
         position = int(self._positions[at])
         self._beton.cache(self._beton.find_uncached(self._positions[at : at + 1]))

@@ -8,8 +8,6 @@ these problems, `PrefetchThread` replaces the main function of FFCV's thread, an
 decoder. `MultiViewDecoder` decodes each image only once for all views.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import queue
@@ -165,9 +163,7 @@ class FfcvReader:
         self._local = threading.local()
         self._threads: weakref.WeakSet[PrefetchThread] = weakref.WeakSet()
 
-    def batches(
-        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-    ) -> Generator[Batch, None, None]:
+    def batches(self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams) -> Generator[Batch]:
         """Yield the images at the positions in `order` in batches, which a thread prepares in advance."""
         thread = PrefetchThread(self, fetch_batches(self.beton, order, batch, size, draw_params))
         self._threads.add(thread)
@@ -220,7 +216,7 @@ class PrefetchThread(EpochIterator):
     Creating the object starts the thread.
     """
 
-    def __init__(self, reader: FfcvReader, requests: Generator[BatchRequest, None, None]) -> None:
+    def __init__(self, reader: FfcvReader, requests: Generator[BatchRequest]) -> None:
         self.reader, self.requests = reader, requests
         self.gpu = current_gpu()
         super().__init__(reader.loader, [])  # this call starts the thread, so every attribute must be set before it

@@ -6,8 +6,6 @@ on whether images are read with FFCV, with Pillow or from memory. Importing or s
 threads that torch uses; this module restores the number.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import math
@@ -51,9 +49,7 @@ _CropTask = tuple[BatchRequest, range, Integers, Tensor]  # a batch, some of its
 class BatchReader(Protocol):
     """The interface of all classes that read batches from a file."""
 
-    def batches(
-        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-    ) -> Generator[Batch, None, None]:
+    def batches(self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams) -> Generator[Batch]:
         """Yield the crops of the images at the positions in `order` in batches; each batch has its own memory."""
 
     def close(self) -> None:
@@ -110,7 +106,7 @@ class Loader:
         with preserve_torch_threads():
             try:
                 from harness.data.loading.ffcv_reader import shared_reader  # noqa: PLC0415 - imports FFCV
-            except (ImportError, OSError):  # FFCV raises OSError if it cannot load a shared library
+            except ImportError, OSError:  # FFCV raises OSError if it cannot load a shared library
                 return PillowReader(beton, threads)
             return shared_reader(beton, threads).share()
 
@@ -144,9 +140,7 @@ class MemoryReader:
         self.beton = beton
         self.pixels = torch.from_numpy(beton.pixels(np.arange(len(beton)))).to(device)
 
-    def batches(
-        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-    ) -> Generator[Batch, None, None]:
+    def batches(self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams) -> Generator[Batch]:
         """Yield the crops of the images at the positions in `order` in batches.
 
         Each batch is computed when it is needed.
@@ -174,9 +168,7 @@ class PillowReader:
         self.beton = beton
         self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
 
-    def batches(
-        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
-    ) -> Generator[Batch, None, None]:
+    def batches(self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams) -> Generator[Batch]:
         """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
 
         def tasks() -> Iterator[_CropTask]:

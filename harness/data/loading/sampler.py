@@ -6,8 +6,6 @@ images, and the order within an epoch depends only on the seed and the epoch. Ev
 image is at any position, and runs that are distributed or resumed use the same order.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache, partial
 
 import numpy as np

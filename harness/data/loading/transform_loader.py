@@ -4,8 +4,6 @@ There is always at least one worker. The transform seeds the global generators f
 process with the training loop, or with Ray's threads.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import os
@@ -39,7 +37,7 @@ Images = tuple[Integers, Integers]  # the epoch of each image, and its position 
 
 def load_transformed_views(
     spec: PretrainSpec, file: Path, beton: Path, batches: Iterable[Images], threads: int, device: torch.device
-) -> Generator[list[Tensor], None, None]:
+) -> Generator[list[Tensor]]:
     """Yield the views (B, 3, size, size) of each batch on the device, with ImageNet's normalisation.
 
     `file` defines the transform. Closing the generator stops the workers.

@@ -1,7 +1,5 @@
 """Compile functions with numba, cache the machine code on disk, and release Python's GIL while a function runs."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ A vector of 16 floats takes one register with AVX-512, two with AVX2, and four w
 its elements in memory order, and nothing checks that a position is inside the array.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -5,8 +5,6 @@ therefore contains no addresses, and all processes can share it. The import rais
 missing.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from typing import Any

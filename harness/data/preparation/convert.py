@@ -1,7 +1,5 @@
 """Check and convert every image of a dataset on all CPU cores, and write the images so that one can resume."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os
@@ -174,7 +172,7 @@ class JournaledWriter:
         """Continue an interrupted preparation of the same images; return False if there is none."""
         try:
             state = json.loads(read_file(self.folder / "state.json"))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return False
         if state["source"] != self._source:
             return False

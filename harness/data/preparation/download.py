@@ -4,8 +4,6 @@ The files come from their owner through torchvision, or else from a copy on Hugg
 file of each dataset repeats torchvision's addresses and checksums, which that library keeps in private attributes.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import resource

@@ -5,8 +5,6 @@ a list of the images in each split and subset, and a manifest. The folder is wri
 renamed when it is complete. If a preparation is interrupted, the next `harness prepare NAME` resumes it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

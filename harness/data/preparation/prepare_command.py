@@ -1,7 +1,5 @@
 """Prepare, check or list datasets as the options of `harness prepare` say."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compare the files of a prepared dataset with its manifest, for the command `harness prepare NAME --check`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -126,7 +124,7 @@ class DatasetVerifier:
     def _read_names(self) -> dict[int, str]:
         try:
             return dict(enumerate((self.folder / NAMES_FILE).read_text().splitlines()))
-        except (OSError, UnicodeDecodeError):  # `_verify_file` has already reported this problem
+        except OSError, UnicodeDecodeError:  # `_verify_file` has already reported this problem
             return {}
 
     def _image_problem(self, beton: Beton, position: int) -> str | None:

@@ -5,8 +5,6 @@ size of the unpacked data is limited, because a small archive could otherwise fi
 a link could make a later file overwrite something outside the target folder.
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib

@@ -3,8 +3,6 @@
 The images are read from the original Python pickles or from parquet files, which contain the images in the same order.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Callable, Mapping

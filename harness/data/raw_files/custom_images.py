@@ -4,8 +4,6 @@ The images may or may not have a folder for each class; every file that is not u
 upright, on white, and with more than 8 bits scaled alike for a whole set.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Read and check datasets that consist of folders and lists; errors name the file that is wrong."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import Counter, defaultdict

@@ -6,8 +6,6 @@ at most one or two. Like other data loaders, the conversion removes transparency
 animation, and ignores the camera's orientation tag. custom_images.py treats custom images before that.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

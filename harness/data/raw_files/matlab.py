@@ -3,8 +3,6 @@
 Files before version 7.3 are checked for damage that would crash SciPy. Later ones are HDF5 files.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Read images from parquet files, the format in which Hugging Face distributes datasets."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections import OrderedDict
@@ -217,7 +215,7 @@ def _class_names(schema: pa.Schema, label: str) -> tuple[str, ...]:
     try:
         names = json.loads(schema.metadata[b"huggingface"])["info"]["features"][label]["names"]
         return tuple(str(name) for name in names)
-    except (TypeError, LookupError, ValueError, RecursionError):
+    except TypeError, LookupError, ValueError, RecursionError:
         return ()
 
 

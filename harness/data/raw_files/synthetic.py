@@ -9,8 +9,6 @@ stripes of different classes range from horizontal to vertical, so a mirrored pi
 class.
 """
 
-from __future__ import annotations
-
 import colorsys
 import io
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The synthetic images show one to three ellipses with a texture on a dark background.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 from collections import defaultdict

@@ -3,8 +3,6 @@
 The banner of 20 pixels at the bottom of each photograph, which names its author, is not removed.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

@@ -4,8 +4,6 @@ The owners distribute lists of URLs and a script that downloads the photographs.
 available. An error says how many photographs are missing, because an incomplete dataset would differ from the paper's.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

@@ -4,8 +4,6 @@ There are no official splits. As in the paper, 25 images of every class are used
 rest for testing.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

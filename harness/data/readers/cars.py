@@ -1,7 +1,5 @@
 """Read Stanford Cars (Krause et al., 2013): 196 car models, 8144 training and 8041 test photographs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Read CIFAR-10 (Krizhevsky, 2009): 50000 training and 10000 test images of 32 x 32 pixels, in 10 classes."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_synthetic_cifar

@@ -5,8 +5,6 @@ crops have enough pixels. The enlarged images are identical on every machine, be
 arithmetic.
 """
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Read Describable Textures (Cimpoi et al., 2014): 47 classes, with the first of the ten official sets of splits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

@@ -1,7 +1,5 @@
 """Read Oxford 102 Flowers (Nilsback and Zisserman, 2008), with the official train, valid and test splits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Read Food-101 (Bossard et al., 2014): 750 training and 250 test photographs of each of 101 dishes."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from pathlib import Path

@@ -6,8 +6,6 @@ order, and the same splits. When the dataset is prepared, the images are read in
 them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

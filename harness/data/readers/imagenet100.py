@@ -4,8 +4,6 @@ The classes are those of Tian et al. (Contrastive Multiview Coding, arXiv:1906.0
 are read from ImageNet's own files, in any of their layouts.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.readers import imagenet

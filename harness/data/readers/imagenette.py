@@ -5,8 +5,6 @@ shorter side has 160 pixels, as in lightly's benchmark. The larger variants have
 could not tell them apart; they can be prepared as custom datasets.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

@@ -4,8 +4,6 @@ There are 47584 images for training and 654 for testing. Each file contains one 
 the distance of each pixel in metres as `depth` (height, width). Hugging Face has the same files in several archives.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

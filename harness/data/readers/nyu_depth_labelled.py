@@ -5,8 +5,6 @@ The images are in a MATLAB 7.3 file, which is an HDF5 file whose axes are in rev
 `splits.mat` lists which images are for training and which for testing; the first image has the number 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial

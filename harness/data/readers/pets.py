@@ -4,8 +4,6 @@ Some of the original .jpg files contain a PNG or GIF image. The format of an ima
 content of the file, not by its name.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.folders import DatasetFolder, dataset_root, hold_out_valid

@@ -4,8 +4,6 @@ The official validation split is used for testing, because the labels of the off
 dataset `places365` has the large images; `places365-small` is the owners' copy of 256 x 256 pixels.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

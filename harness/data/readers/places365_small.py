@@ -3,8 +3,6 @@
 It has the names and splits of the large copy, but other pixels and aspect ratios, so it is a dataset of its own.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from harness.data.readers import places365

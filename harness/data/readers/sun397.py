@@ -4,8 +4,6 @@ The first set of splits has 50 training and 50 test images of each kind of scene
 archive are used.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack

@@ -1,7 +1,5 @@
 """Read PASCAL VOC 2007 (Everingham et al.) for classification: each image has a flag for each of 20 classes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

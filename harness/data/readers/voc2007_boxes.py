@@ -1,7 +1,5 @@
 """Read PASCAL VOC 2007 (Everingham et al.) for detection: each image has the boxes of its objects."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

@@ -5,8 +5,6 @@ training images known as train_aug are the official train split and all images w
 official validation split.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The files also contain checksums, which are stored directly before FFCV's table 
 Each image is stored once, but two fields point to it: `jpeg` or `rgb` for our decoder, and `image` for FFCV's decoders.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import weakref

@@ -1,7 +1,5 @@
 """Check the names of datasets, and say which command prepares a dataset."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from harness.core.errors import DataError

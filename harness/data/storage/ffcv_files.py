@@ -1,7 +1,5 @@
 """Recognise datasets that were written with FFCV's own writer, such as those of ffcv-imagenet."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Read and write the manifest of a prepared dataset and the lists of images that it names; it is written last."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Find out which parts of a memory-mapped file the operating system has in its page cache."""
 
-from __future__ import annotations
-
 import ctypes
 import math
 import mmap

@@ -1,7 +1,5 @@
 """Open a prepared dataset, and find the images of its splits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -3,8 +3,6 @@
 Images are numbered in their original order. An image is read and decoded only when it is requested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -7,8 +7,6 @@ positions in ascending order. `salt` is a text that is hashed together with each
 texts are independent.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 from pathlib import Path

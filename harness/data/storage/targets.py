@@ -3,8 +3,6 @@
 Each decoder exactly reverses its encoder. Numbers are stored in little-endian order on every machine.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 from typing import Any

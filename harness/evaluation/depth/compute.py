@@ -3,8 +3,6 @@
 The errors are computed over all pixels of a split, as Laina et al. (2016) do for NYU Depth v2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import torch

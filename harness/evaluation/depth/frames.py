@@ -1,7 +1,5 @@
 """Cut the centre from images and their depth maps; flip and recolour it at random for training."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum, auto, unique

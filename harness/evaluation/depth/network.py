@@ -1,7 +1,5 @@
 """The depth network of Laina et al. (2016, arXiv 1606.00373), which BYOL's Appendix D.6 uses."""
 
-from __future__ import annotations
-
 import math
 
 from torch import Tensor, nn

@@ -1,7 +1,5 @@
 """Execute a depth estimation."""
 
-from __future__ import annotations
-
 import torch
 
 from harness.data.storage.prepared_dataset import Dataset

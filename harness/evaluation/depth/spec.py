@@ -1,7 +1,5 @@
 """Depth estimation: train an encoder with up-projection blocks on images whose depths are known."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal

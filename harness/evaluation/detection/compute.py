@@ -3,8 +3,6 @@
 The score is AP50, the average precision of detected boxes, as the VOC 2007 development kit computes it.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum, unique
 from itertools import chain
 from typing import NamedTuple

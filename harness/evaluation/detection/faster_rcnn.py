@@ -1,7 +1,5 @@
 """Faster R-CNN (Ren et al. 2015) of the type R50-C4, as in BYOL's Appendix D.5, built from parts of torchvision."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Execute an object detection."""
 
-from __future__ import annotations
-
 import math
 
 import torch

@@ -1,7 +1,5 @@
 """Object detection: train Faster R-CNN, which contains the encoder, on boxes, and test it by AP50."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, Self

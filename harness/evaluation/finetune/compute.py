@@ -1,7 +1,5 @@
 """Fine-tune an encoder: train it on labelled images, together with a new linear classifier."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

@@ -1,7 +1,5 @@
 """Fine-tuning: train the encoder together with a new linear classifier on labelled images."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,6 @@ training images votes for its class with the weight exp(s / temperature), where 
 `evaluate_knn` is an evaluation of its own, and `build_online_knn` observes an encoder during its pretraining.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce

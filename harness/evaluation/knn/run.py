@@ -1,7 +1,5 @@
 """Execute a k-nearest-neighbour evaluation."""
 
-from __future__ import annotations
-
 from harness.evaluation.knn.compute import evaluate_knn
 from harness.evaluation.knn.spec import KnnSpec
 from harness.evaluation.running import Run

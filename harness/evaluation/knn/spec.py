@@ -1,7 +1,5 @@
 """The k-nearest-neighbour evaluation: images get the class of the training images with the most similar features."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal, Self

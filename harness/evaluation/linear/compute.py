@@ -9,8 +9,6 @@ The clipping function tclip does not change the order of the logits, so it canno
 when scores are computed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Provide batches of cached features to a linear probe that does not augment its images."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import reduce
 

@@ -1,7 +1,5 @@
 """Run a linear evaluation."""
 
-from __future__ import annotations
-
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec

@@ -1,7 +1,5 @@
 """The papers' linear probe: train a linear classifier on frozen features for each of several learning rates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal, Self

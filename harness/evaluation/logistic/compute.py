@@ -4,8 +4,6 @@ The regularisation strength is chosen on the validation split. The final classif
 validation images together, and tested.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Execute a logistic regression."""
 
-from __future__ import annotations
-
 from harness.evaluation.logistic.compute import LogisticEvaluation
 from harness.evaluation.logistic.solver import fit_regularisation_path
 from harness.evaluation.logistic.spec import LogisticSpec

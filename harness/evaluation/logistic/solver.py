@@ -1,7 +1,5 @@
 """Fit regularised logistic regressions to frozen features with scikit-learn, on the device of the features."""
 
-from __future__ import annotations
-
 import math
 import os
 import warnings

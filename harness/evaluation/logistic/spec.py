@@ -1,7 +1,5 @@
 """The linear evaluation for transfer to other datasets: logistic regression on frozen features."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal, Self

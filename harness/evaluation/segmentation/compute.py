@@ -3,8 +3,6 @@
 The score is the mean intersection over union over all pixels of a split, as the VOC development kit computes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import torch

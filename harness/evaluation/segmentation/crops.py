@@ -1,7 +1,5 @@
 """Cut squares from images and their masks: at random for training, and from the centre for scores."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum, auto, unique

@@ -1,7 +1,5 @@
 """MoCo's FCN-16s, which predicts a class for every pixel (BYOL's Appendix D.4)."""
 
-from __future__ import annotations
-
 from torch import Tensor, nn
 from torch.nn import functional as F
 

@@ -1,7 +1,5 @@
 """Execute a segmentation, and test the one that is chosen."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Semantic segmentation: train an encoder with a fully convolutional head on images with masks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal

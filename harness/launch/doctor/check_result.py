@@ -1,11 +1,9 @@
 """The result of a check, and a timeout for checks that hang."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import wait
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from harness.core.errors import UserError, first_line
 from harness.core.parallel_map import start_daemon_call
@@ -13,8 +11,6 @@ from harness.core.parallel_map import start_daemon_call
 STORAGE_LIMIT_S = 60.0  # for a few operations on a file system
 WORKER_LIMIT_S = 180.0  # for a node's response; importing torch from shared storage can take minutes
 STORAGE_REMEDY = "check with `df` that the file system is mounted and responding"
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -44,7 +40,7 @@ def explain_error(check: str, where: str, error: BaseException, remedy: str) -> 
     return CheckResult("fail", check, where, first_line(error), remedy)
 
 
-def call_with_time_limit(function: Callable[[], T], seconds: float) -> T:
+def call_with_time_limit[T](function: Callable[[], T], seconds: float) -> T:
     """Call a function; if it takes too long, abandon it and raise TimeoutError (an OSError).
 
     A call that waits for a dead file server cannot be interrupted, so it gets a daemon thread.

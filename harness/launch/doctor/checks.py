@@ -1,7 +1,5 @@
 """Run the checks of `harness doctor`: first the local checks, then the cluster checks in nodes.py."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Benchmark the pretraining data loader on all workers at once, with a cold and then a warm page cache."""
 
-from __future__ import annotations
-
 import math
 import os
 import secrets
@@ -177,7 +175,7 @@ def _open_loader(reading: Reading) -> Loader:
     return Loader(reading.file, BATCH, sizes, reading.threads)
 
 
-def _load_batches(loader: Loader, reading: Reading, positions: Integers) -> Generator[Batch, None, None]:
+def _load_batches(loader: Loader, reading: Reading, positions: Integers) -> Generator[Batch]:
     def draw_views(_part: range, index: Integers, height: Integers, width: Integers) -> tuple[ViewParams, ...]:
         draw = partial(draw_view_params, seed=0, epoch=np.zeros_like(index), index=index, height=height, width=width)
         return tuple(
@@ -187,7 +185,7 @@ def _load_batches(loader: Loader, reading: Reading, positions: Integers) -> Gene
     yield from loader.batches(positions, draw_views)
 
 
-def _time_batches(batches: Generator[Batch, None, None]) -> tuple[int, float]:
+def _time_batches(batches: Generator[Batch]) -> tuple[int, float]:
     """Load batches for up to TIMED_S; return the number of images and the elapsed seconds."""
     began = time.monotonic()
     images = 0

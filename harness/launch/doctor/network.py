@@ -1,7 +1,5 @@
 """Time an all-reduce, the operation that averages gradients, among all workers: with NCCL, or on CPUs with gloo."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

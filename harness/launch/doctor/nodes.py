@@ -1,7 +1,5 @@
 """Check the Ray cluster that runs would use, starting Ray locally if needed. This is a subprocess of checks.py."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Check that the folder for copies of datasets is on each node's own disk, and has room for the copies."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Collection, Sequence

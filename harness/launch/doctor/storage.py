@@ -1,7 +1,5 @@
 """Check that all nodes share the results and data directories with this machine, and can write to them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import uuid

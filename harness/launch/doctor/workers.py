@@ -1,10 +1,8 @@
 """Start a process wherever a run would have a worker, and query all of these processes in parallel."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 from ray.exceptions import RayError, RayTaskError
@@ -13,11 +11,9 @@ from harness.core.errors import first_line
 from harness.launch.doctor.check_result import WORKER_LIMIT_S, CheckResult, explain_error
 from harness.launch.ray_cluster import pin_to_node
 
-Answer = TypeVar("Answer")
-
 
 class _Process:
-    def call(self, function: Callable[[], Answer]) -> Answer:
+    def call[Answer](self, function: Callable[[], Answer]) -> Answer:
         return function()
 
 
@@ -57,7 +53,7 @@ def start_workers(threads: int | None, only_node: str | None = None) -> list[Wor
     return workers
 
 
-def ask_workers(
+def ask_workers[Answer](
     calls: Mapping[Worker, Callable[[], Answer]], check: str, remedy: str
 ) -> tuple[dict[Worker, Answer], list[CheckResult]]:
     """Call a function in each worker; return the answers, and a failure for each that raises, dies or hangs."""

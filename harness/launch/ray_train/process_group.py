@@ -4,8 +4,6 @@ torch's TCPStore, through which the ranks find each other, has no authentication
 listens on all interfaces, unless it receives an open socket. Ray Train's `TorchConfig` cannot pass one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

@@ -1,7 +1,5 @@
 """Launch a multi-worker run with Ray Train."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Check torch.compile on the cluster's GPUs before any run starts, and retry on another node after a failure."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ The accuracies come from the runs' metric logs, in the order in which they were 
 compares the same accuracies in the same order as an uninterrupted search.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from types import SimpleNamespace
 

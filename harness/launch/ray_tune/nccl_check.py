@@ -4,8 +4,6 @@ One group of GPUs that completes the all-reduce of `harness doctor` is enough fo
 because stopping a job that could finish is worse than the GPU time of its retries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Keep runs off faulty nodes. A faulty node is always free, so it would otherwise fail one run after another."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping

@@ -4,8 +4,6 @@ The harness never reads what Tune writes. Trials report training curves and vali
 because sorting trials by it would select on the test split.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import sys

@@ -5,8 +5,6 @@ the trials on nodes, and ASHA stops the poor trials of a search. A failed run is
 own retries cannot avoid the node on which the run failed.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

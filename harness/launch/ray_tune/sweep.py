@@ -4,8 +4,6 @@
 Then Tune (tuner.py) runs one trial for each run that the searcher (searcher.py) suggests.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext

@@ -4,8 +4,6 @@ Every report has a `state`: `waiting` for workers, then `running`, and finally t
 `interrupted` if the run must be resumed later. Some reports also list the `nodes` on which the run works or failed.
 """
 
-from __future__ import annotations
-
 import gc
 import math
 import os

@@ -1,7 +1,5 @@
 """Configure and run Ray Tune's Tuner: what a trial executes, and which resources Tune reserves for it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -42,7 +40,7 @@ def fit_tuner(searcher: PlanSearcher, setup: TrialSetup, plan: Plan, storage: Pa
     )
     try:
         tuner.fit()
-    except (EOFError, UnpicklingError):  # at the end, Tune reads back the errors of trials, which a full disk cuts off
+    except EOFError, UnpicklingError:  # at the end, Tune reads back the errors of trials, which a full disk cuts off
         if not searcher.has_finished:
             raise
 

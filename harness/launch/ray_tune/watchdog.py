@@ -3,8 +3,6 @@
 A process registers itself in the driver's folder as soon as it has its resources, so waiting never counts as a hang.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import threading

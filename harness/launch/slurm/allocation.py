@@ -1,7 +1,5 @@
 """Use all nodes of a SLURM job that the user has started with `salloc` or with their own batch script."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

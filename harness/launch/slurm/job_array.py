@@ -5,8 +5,6 @@ does not say whether its holder will also run the evaluations and write the tabl
 them, tracking/attempts.py gives each run to one process.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Submit a command as a SLURM job, and work with the job script, cluster/slurm/job.sbatch, once the job runs."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -235,7 +233,7 @@ def list_job_ids() -> set[str] | None:
     command = ["squeue", "--all", "--noheader", "--format=%F"]
     try:
         answer = subprocess.run(command, capture_output=True, text=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     return set(answer.stdout.split())
 

@@ -1,7 +1,5 @@
 """Wait until the nodes of a SLURM job have joined Ray. The job script runs this module before the user's command."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -7,8 +7,6 @@ layers of a known architecture are. Such a place is a part, named by its keys an
 The architecture of a part follows from its shapes, from the option `--architecture`, and from stated assumptions.
 """
 
-from __future__ import annotations
-
 import difflib
 import importlib
 import math

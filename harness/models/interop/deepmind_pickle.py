@@ -1,7 +1,5 @@
 """Read DeepMind's released BYOL checkpoints, which are pickles of the library haiku, without running their code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -36,7 +34,7 @@ def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
     try:
         experiment = checkpoint["experiment_state"]
         parameters, state = experiment["online_params"], experiment["online_state"]
-    except (KeyError, TypeError, IndexError):
+    except KeyError, TypeError, IndexError:
         raise DeepMindCheckpointError(
             f"{path} contains no experiment_state with online_params and online_state"
         ) from None

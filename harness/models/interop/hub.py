@@ -3,8 +3,6 @@
 Only the configuration and the weights are fetched, never code. This file does not import torch.
 """
 
-from __future__ import annotations
-
 import difflib
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Declare the options of `harness import`, and hash the files that it reads."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass

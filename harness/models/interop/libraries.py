@@ -4,8 +4,6 @@ A network is built from its definition, which is a configuration in JSON or the 
 fetched, and the libraries are imported only when they are needed, because this takes seconds.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import json
@@ -176,7 +174,7 @@ def errors_of_network(path: object, remedy: str | None = None) -> Iterator[None]
     """Turn whatever a foreign network raises into one sentence, with the line if it is raised in the file `path`."""
     try:
         yield
-    except (UserError, MemoryError, torch.OutOfMemoryError):
+    except UserError, MemoryError, torch.OutOfMemoryError:
         raise
     except (Exception, SystemExit) as error:  # a library may raise any type of error, and a script may end itself
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]

@@ -1,7 +1,5 @@
 """Read the encoder in a file or folder, check it, and give it the spec that identifies it by its content."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import pickle

@@ -4,8 +4,6 @@ Its architecture follows from the shapes of its tensors. How it scales and pads 
 described by `EncoderConventions`.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Mapping, Sequence
@@ -183,7 +181,7 @@ def _build_from_text(text: re.Match[str]) -> ResNet:
     net.bn1 = BatchNorm(int(stem))
     sizes = [(int(depth), int(channels)) for depth, channels in re.findall(r"(\d+)x(\d+)", stages)]
     net.build_stages(kind, sizes, "batch")
-    return net.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
+    return net.to(memory_format=torch.channels_last)
 
 
 def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, int]:

@@ -5,8 +5,6 @@ settings, so it is given a substitute for every class that the file names. Its n
 before torch 1.6, in which MoCo was released, and all refuse newer protocols of pickle, so such a file is repacked.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import pickle

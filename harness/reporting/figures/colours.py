@@ -1,7 +1,5 @@
 """Give each method one colour, in every figure and on the HTML page, and list the colours for swept values."""
 
-from __future__ import annotations
-
 import re
 import zlib
 

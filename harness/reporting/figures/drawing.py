@@ -1,7 +1,5 @@
 """Give all figures one style and a legend, and write them as pictures with a LaTeX float."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Collection, Mapping, Sequence
@@ -145,7 +143,7 @@ def _is_mathtext(formula: str) -> bool:
         return False
     try:
         MathTextParser("path").parse(formula.replace("\n", " "))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """Draw one of the papers' figures, and add panel letters, legend, caption, notes and CSV file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from string import ascii_lowercase
 from typing import Any

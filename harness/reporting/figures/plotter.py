@@ -3,8 +3,6 @@
 Our lines are solid and have filled markers. The paper's are dashed and have hollow ones.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Draw how the results of a sweep or a search depend on its settings."""
 
-from __future__ import annotations
-
 import math
 import textwrap
 from collections.abc import Sequence

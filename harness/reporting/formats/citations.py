@@ -1,7 +1,5 @@
 """Cite the sources of published numbers by author and year, so that a table needs no bibliography."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

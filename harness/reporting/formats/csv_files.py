@@ -1,7 +1,5 @@
 """Render a table and its details as CSV. The columns depend neither on the profile nor on the results."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -4,8 +4,6 @@ Widths are in points, for Computer Modern at 8 pt, which is what `\\footnotesize
 narrower. The widths are estimates: `adjustbox` shrinks a table that is still too wide.
 """
 
-from __future__ import annotations
-
 import math
 import textwrap
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Render a table as a plain booktabs float, and its numbers as macros for use in running text."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import Counter

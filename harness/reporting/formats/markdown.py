@@ -1,7 +1,5 @@
 """Render a table and its notes as Markdown, and a table in the same layout for a terminal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Write the notes on a table, and the warnings and the collapse summary that are printed with it."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 

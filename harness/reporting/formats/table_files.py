@@ -1,7 +1,5 @@
 """Write a table as CSV, Markdown and LaTeX, and its details, number macros and notes in a subfolder."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Format a table's numbers, marks, columns and legend as text, for Markdown, LaTeX and HTML."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Adapt the layout of a paper's table to an experiment that changes it, or adds a user's encoders and methods."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Add a column to a table for each metric that an experiment lists under `metrics:`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Provide our numbers for Tables 6 and 10, which show settings and image counts instead of results of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

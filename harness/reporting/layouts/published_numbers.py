@@ -1,7 +1,5 @@
 """Find the published numbers that an experiment shows beside ours: from its file, or for DeepMind's encoders."""
 
-from __future__ import annotations
-
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.built_in import read_table

@@ -1,7 +1,5 @@
 """Write the caption of an experiment that has no table in a paper: what it compares, and in which setup."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Lay out an experiment that has no table in a paper: a row for each cell, labelled with its method and values."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The layout of a table (caption, rows, columns, the paper's numbers), and how tables/table<ID>.yaml is read."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Find the cell and the run key that an address such as `table5b:byol:1` names."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.config.expansion.expand import expand_experiment

@@ -6,8 +6,6 @@
 The first form shares the pretraining runs of the experiment `mine` by their keys. The second copies the weights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Export the encoder of a run to files that other projects can load."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ The cache is a folder of small files. The name of each is a hash of a reference 
 as a checkpoint's SHA-256. Its content is the name of the imported encoder. A hit needs neither torch nor the network.
 """
 
-from __future__ import annotations
-
 import difflib
 import hashlib
 import os

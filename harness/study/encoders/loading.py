@@ -1,7 +1,5 @@
 """Load an encoder or a whole method as a torch module, for `harness.load_encoder` and `harness.load_method`."""
 
-from __future__ import annotations
-
 from harness.core.errors import ConfigError
 from harness.core.files import shared_path_exists
 from harness.execution.encoders import load_plain_encoder, load_plain_method

@@ -8,8 +8,6 @@ A name always means the same weights, because saved experiments refer to it:
     evaluate a/last.ckpt, changed    last@7d41e0b2    a later version, which keeps the cell id `last`
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

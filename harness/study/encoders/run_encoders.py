@@ -1,7 +1,5 @@
 """Find the weights that the address of one of our runs names: its final encoder, or a snapshot."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.core.errors import ConfigError

@@ -1,7 +1,5 @@
 """Build the tables of a study from the results so far."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 

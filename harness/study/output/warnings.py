@@ -1,7 +1,5 @@
 """Collect the warnings about a report's tables. A report of several tables writes them to a file."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Export all runs, with the definitions of the saved experiments, to a results file."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ A definition has settings and hashes, but never code: each Python file is replac
     files/03d7c2e9b8a14f65/crops.transform   describes the transform in crops.py
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path

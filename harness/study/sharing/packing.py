@@ -5,8 +5,6 @@ It has the experiment's YAML files, but neither code nor weights, so that it is 
 and an imported encoder are each replaced by a description that has their hash and settings.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Unpack a definition, in the format that definitions.py describes. It may come from anyone, and is not trusted."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

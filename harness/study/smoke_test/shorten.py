@@ -3,8 +3,6 @@
 Runs that differ only in numbers such as the learning rate are replaced by the same short run.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

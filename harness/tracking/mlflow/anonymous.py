@@ -4,8 +4,6 @@ MlflowClient sends the password, token or certificate in MLFLOW_TRACKING_* and ~
 has no option against that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ SQLite's own locks are not enough on network storage. They may be unsupported or
 another host's writes only after reopening the file.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import filecmp

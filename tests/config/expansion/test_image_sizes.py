@@ -1,7 +1,5 @@
 """Test the image size at which an encoder is evaluated, and that plans and tables report mismatches."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

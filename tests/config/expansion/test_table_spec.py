@@ -1,7 +1,5 @@
 """Test which runs have the same condition, that is, process every image in the same way."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Test how the file of a table, or the options of a sweep, define cells and their runs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that short names, synonyms and other programs' spellings give the same runs as our full names."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Test how profiles scale down the paper's settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

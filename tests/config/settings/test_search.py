@@ -1,7 +1,5 @@
 """Test which combinations of values a search tries."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test how the step size and τ scale with the number of steps, against published recipes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

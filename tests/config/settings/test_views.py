@@ -1,7 +1,5 @@
 """Check that a file in experiments/views inherits the settings of the file that it extends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

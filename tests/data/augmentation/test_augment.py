@@ -1,7 +1,5 @@
 """Test the image augmentations, mostly against recorded outputs of DeepMind's released code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Test the augmentations compiled by numba against DeepMind's released code and against augment.py in float64."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

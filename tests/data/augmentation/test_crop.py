@@ -1,7 +1,5 @@
 """Test cropping and resizing against TensorFlow's results."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

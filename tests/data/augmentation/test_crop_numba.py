@@ -1,7 +1,5 @@
 """Test the numba implementation of cropping against TensorFlow's resize and against the torch implementation."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check that every field of `ViewSpec` changes the views, and does so equally with numba (CPUs) and torch (GPUs)."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test each operation of RandAugment against Pillow's, with the strengths of Google's code, and views that use it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

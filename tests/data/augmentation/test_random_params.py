@@ -1,7 +1,5 @@
 """Test the random augmentation parameters: their generator, their distributions and what they depend on."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from itertools import permutations
 

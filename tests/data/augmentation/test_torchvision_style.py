@@ -1,7 +1,5 @@
 """Compare the augmentations of the torchvision style with torchvision, on the numba path and on the torch path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Test the loading of whole images with their targets, and their crops for segmentation and depth estimation."""
 
-from __future__ import annotations
-
 import colorsys
 import io
 import math

@@ -1,7 +1,5 @@
 """Test that the data loader gives equal batches with and without FFCV, reports errors, and ends its threads."""
 
-from __future__ import annotations
-
 import io
 import os
 import queue

@@ -1,7 +1,5 @@
 """Test the order in which images are read over all epochs."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Check that JPEG files can be loaded on a machine where FFCV is missing or cannot be imported."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

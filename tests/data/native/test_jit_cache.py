@@ -1,7 +1,5 @@
 """Test the cache of functions that numba has compiled."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test JPEG decoding against PIL, and that damaged files are refused."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Test that public datasets accept copies in parquet files, and that no copy passes for the original."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

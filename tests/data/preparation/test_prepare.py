@@ -1,7 +1,5 @@
 """Test the preparation of datasets: images are kept unchanged, and no failure or read error costs any."""
 
-from __future__ import annotations
-
 import errno
 import json
 import shutil

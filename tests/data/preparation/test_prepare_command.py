@@ -1,7 +1,5 @@
 """Check `harness prepare`, and that missing datasets are found or generated before a sweep."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 Root ignores permission bits, so these tests compare the directory before and after.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that `harness prepare NAME --check` names damaged files and images, and reports nothing for intact datasets."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import zlib

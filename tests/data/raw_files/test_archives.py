@@ -1,7 +1,5 @@
 """Test finding and unpacking the archives in which datasets are distributed."""
 
-from __future__ import annotations
-
 import errno
 import io
 import shutil

@@ -1,7 +1,5 @@
 """Check that a user's images arrive as a viewer shows them in a prepared dataset."""
 
-from __future__ import annotations
-
 import io
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """Test the readers of datasets that consist of folders and lists, with intact and with damaged files."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tarfile

@@ -1,7 +1,5 @@
 """Test how images are stored: original bytes if training can decode them, otherwise as an RGB JPEG."""
 
-from __future__ import annotations
-
 import io
 import warnings
 from types import NoneType

@@ -1,7 +1,5 @@
 """Test that generated pictures can be classified by their texture."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import torch

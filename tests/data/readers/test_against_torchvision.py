@@ -1,7 +1,5 @@
 """Test that our dataset readers and torchvision's find the same images and labels in small generated datasets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test `harness prepare` on original files with a single error in a mask, in boxes or in depths."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test reading CIFAR-10 and CIFAR-100 from pickles and from parquet files."""
 
-from __future__ import annotations
-
 import hashlib
 import pickle
 import shutil

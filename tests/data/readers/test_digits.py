@@ -1,7 +1,5 @@
 """Test the reader of the digits dataset, which consists of scikit-learn's images of handwritten digits."""
 
-from __future__ import annotations
-
 import hashlib
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Test reading ImageNet from folders, from its original archives and from parquet files."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Test reading Imagenette from its folders."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tarfile

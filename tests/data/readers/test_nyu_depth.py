@@ -1,7 +1,5 @@
 """Test reading NYU Depth from its HDF5 files."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test reading the labelled frames of NYU Depth from the original MATLAB files."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test reading Places365 from its lists and folders."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test reading the classes, boxes and masks of PASCAL VOC."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that our reader and FFCV read the written samples from .beton files, and that damaged files are detected."""
 
-from __future__ import annotations
-
 import io
 import re
 import struct

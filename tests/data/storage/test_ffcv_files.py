@@ -1,7 +1,5 @@
 """Test the errors for files from FFCV's own writer, such as those of ffcv-imagenet."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

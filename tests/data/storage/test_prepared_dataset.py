@@ -1,7 +1,5 @@
 """Test that a dataset is found by its name, and opened only if it is complete and has the right version and splits."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import replace

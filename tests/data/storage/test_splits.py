@@ -1,7 +1,5 @@
 """Test how validation images and labelled subsets are selected; these selections must never change."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from random import Random

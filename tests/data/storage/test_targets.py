@@ -1,7 +1,5 @@
 """Test the encoding of targets: labels, boxes, masks and depths."""
 
-from __future__ import annotations
-
 import io
 import struct
 

@@ -1,7 +1,5 @@
 """Check that the best of several fine-tunings is retrained on train and validation data and tested, as in Table 3."""
 
-from __future__ import annotations
-
 import math
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Check that the best of several segmentations is retrained on train and validation data and tested once."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check the records and files of detection, depth and segmentation runs, also with unusual imported ResNets."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import replace

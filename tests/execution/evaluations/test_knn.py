@@ -1,7 +1,5 @@
 """Check that a table can name the nearest-neighbour evaluation: its settings, its cost, its memory and its record."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

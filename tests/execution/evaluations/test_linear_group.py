@@ -1,7 +1,5 @@
 """Check which linear evaluations are trained together, and that each gets the bits of a separate run."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections import defaultdict

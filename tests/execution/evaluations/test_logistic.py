@@ -1,7 +1,5 @@
 """Check runs that evaluate by logistic regression: their records, cached features, and recovery after a kill."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Check that every kind of evaluation counts its images in progress.json, and says that it is done only at its end."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

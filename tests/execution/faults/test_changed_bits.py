@@ -1,7 +1,5 @@
 """Change one bit in a file that a run reads, and check that the run fails and names the file."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

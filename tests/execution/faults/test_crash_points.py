@@ -5,8 +5,6 @@ half of the bytes that were written since its last fsync, as after a power failu
 always torn in this case. The loss of names in a folder that was not synced is not simulated.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Check that NaN from a faulty GPU never becomes a result. The CPU plays the GPU, and its self-test is replaced."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Check that full or read-only storage gives one clear error and no loss of data, and that runs can resume."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Check that a process leaves a run alone if another process is executing it, has finished it or takes it over."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

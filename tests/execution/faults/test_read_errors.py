@@ -1,7 +1,5 @@
 """Check that a read error is retried and then fails a run, and is never taken for a damaged or missing file."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Check that a run that was asked to stop, or was killed, resumes and ends as if undisturbed."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

@@ -1,7 +1,5 @@
 """Check that two workers on Ray Train with FFCV take the same optimizer steps as one process without Ray."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check that the check of torch.compile moves to another node, and that a crash or a hang in it is explained."""
 
-from __future__ import annotations
-
 import ctypes
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Check a command whose nodes are faulty before its first step. Ray's tasks run in this process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Drive the real searcher through Table 5b with ImageNet's predicted durations, in simulated time and with faults."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Count what Table 5b burns if NCCL's set-up hangs, and check that a job that could finish is never stopped."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from itertools import combinations

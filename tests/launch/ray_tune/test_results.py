@@ -1,7 +1,5 @@
 """Check what a Ray user finds in Tune's folder after a sweep, with Tune's own tools."""
 
-from __future__ import annotations
-
 import json
 import struct
 import subprocess

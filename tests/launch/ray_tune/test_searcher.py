@@ -1,7 +1,5 @@
 """Check what the searcher gives Ray Tune: order, retries, and early stopping. No Ray is started."""
 
-from __future__ import annotations
-
 import json
 import math
 import tempfile

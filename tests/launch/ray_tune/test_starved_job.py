@@ -1,7 +1,5 @@
 """Check what Table 5b says at its start on nodes with four H100s and too few cores or too little memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check what a trial reports to Ray Tune, and which failures it leaves to the searcher's retries."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import asdict, replace

@@ -3,8 +3,6 @@
 tests/end_to_end/test_nodes.py kills whole nodes.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

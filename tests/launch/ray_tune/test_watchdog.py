@@ -1,7 +1,5 @@
 """Check that hung processes are killed in every phase, and that waiting or slow processes are not."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Check what a command does inside a job that the user has started; test_real_slurm.py has real jobs."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import ExitStack, nullcontext

@@ -1,7 +1,5 @@
 """Check how jobs share a plan: with real claims and searchers, and Table 5b's predicted durations in simulated time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace

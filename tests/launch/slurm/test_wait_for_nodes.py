@@ -1,7 +1,5 @@
 """Check what a job does if some of its nodes do not join Ray; test_real_slurm.py has a real job."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Define fixtures that import and export encoders in an empty checkout."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

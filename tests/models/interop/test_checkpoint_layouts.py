@@ -4,8 +4,6 @@ One test has the real lightly and Lightning write its checkpoints. All others ar
 source code of each project.
 """
 
-from __future__ import annotations
-
 import copy
 from argparse import Namespace
 from collections.abc import Callable

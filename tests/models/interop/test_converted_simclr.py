@@ -5,8 +5,6 @@ data_util.py, and computed simclr_tiny_io.npz. Its variables were then put into 
 (simclr_tiny_v1.pth) and of Separius/SimCLRv2-Pytorch (simclr_tiny_v2.pth), and saved as these converters save them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from pathlib import Path

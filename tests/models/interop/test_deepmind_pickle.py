@@ -1,7 +1,5 @@
 """Check that DeepMind's checkpoints give the outputs of its code, and that other pickles are refused."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Check the export of encoders to files that other libraries load."""
 
-from __future__ import annotations
-
 import json
 import runpy
 from collections.abc import Callable

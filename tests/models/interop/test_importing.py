@@ -1,7 +1,5 @@
 """Check the import of other projects' encoders as finished runs."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable

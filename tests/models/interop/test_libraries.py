@@ -1,7 +1,5 @@
 """Check that imported models of timm, transformers and Python files give the features of their own libraries."""
 
-from __future__ import annotations
-
 import copy
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Check that the architecture of a ResNet is found from its tensors, and that it can pad like TensorFlow's SAME."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 import torchvision

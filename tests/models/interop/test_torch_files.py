@@ -1,7 +1,5 @@
 """Check that weights in torch and safetensors files give torchvision's outputs, and that damage is reported."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys

@@ -1,7 +1,5 @@
 """Test that a method has one colour."""
 
-from __future__ import annotations
-
 from harness.config.experiment.labels import FILE_TITLES, UNTRAINED_TITLE
 from harness.reporting.figures.colours import choose_colour
 

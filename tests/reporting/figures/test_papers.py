@@ -1,7 +1,5 @@
 """Test the figures of the papers with generated results."""
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -1,7 +1,5 @@
 """Test the figures of sweeps and searches."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Check the LaTeX of tables by parsing it and by compiling it with pdflatex."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

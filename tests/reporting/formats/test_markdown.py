@@ -1,7 +1,5 @@
 """Check the Markdown files of tables, also with labels that look like formulas, HTML or links."""
 
-from __future__ import annotations
-
 import html
 import os
 import re

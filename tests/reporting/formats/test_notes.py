@@ -1,7 +1,5 @@
 """Check the notes on a table."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Check the files that are written for a table, its two views, and its CSV files."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """Check what a reader sees in a table: caption, headings, labels, numbers, marks, bold type and legend."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

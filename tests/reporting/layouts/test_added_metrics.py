@@ -1,7 +1,5 @@
 """Test the columns that an experiment's file adds with `metrics:`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from pathlib import Path

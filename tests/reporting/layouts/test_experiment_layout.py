@@ -1,7 +1,5 @@
 """Test the labels and baselines of a sweep in its table, figure and progress lines."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Check Tables 6 and 10, which show augmentation settings and numbers of images instead of results."""
 
-from __future__ import annotations
-
 from harness.reporting.build_table import build_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets, protocol_numbers
 from harness.reporting.layouts.table_layout import read_table_layout

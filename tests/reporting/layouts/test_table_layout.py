@@ -1,7 +1,5 @@
 """Check the layouts in tables/table<ID>.yaml: the paper's numbers, the names of cells, and the errors for mistakes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

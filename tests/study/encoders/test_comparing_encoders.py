@@ -1,7 +1,5 @@
 """Test `harness evaluate`, which compares encoders that other projects have trained."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that the source which a method or an encoder imports is a part of it."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test how runs and encoders are named: by a key, a cell, a file, a folder or a model of the hub."""
 
-from __future__ import annotations
-
 import importlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Test how a smoke test interprets the records of its short runs; end_to_end/test_smoke_test.py launches them."""
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Test the short runs that `harness smoke-test` substitutes for a table's runs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

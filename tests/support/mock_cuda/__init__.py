@@ -6,8 +6,6 @@ autocast, its allocator and its process group for NCCL, and how Ray assigns GPUs
 NCCL's transport, races between streams, or speed. Only build_kernels.py uses Inductor, and executes none of its code.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

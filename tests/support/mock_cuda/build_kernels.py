@@ -4,8 +4,6 @@ Run this module on mock GPUs, with the name of a JSON file in which it lists the
 of 64 processes of Table 5b on ImageNet, but its ResNet-50 ends after the first block. No kernel is executed.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

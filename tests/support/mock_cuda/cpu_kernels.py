@@ -4,8 +4,6 @@ An operator first makes a dry run through torch's own code for CUDA, which check
 the results with the strides that they would have on a GPU. The CPU's kernel then computes the numbers in that memory.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

@@ -1,7 +1,5 @@
 """Import cpu_kernels.py when a process first uses CUDA. Most of Ray's processes never even import torch."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader

@@ -1,7 +1,5 @@
 """Drive a headless Chromium through its debugging pipe, without a driver or another package."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """Serve datasets as their owners and Hugging Face do, honestly or with a fault."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter

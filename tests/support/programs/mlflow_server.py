@@ -1,7 +1,5 @@
 """Run a temporary MLflow server on loopback that can be killed and restarted."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

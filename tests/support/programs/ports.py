@@ -1,7 +1,5 @@
 """Find a port on which a temporary server can listen."""
 
-from __future__ import annotations
-
 import socket
 
 

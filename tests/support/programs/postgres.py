@@ -1,7 +1,5 @@
 """Run a temporary PostgreSQL server on loopback that can be killed and restarted."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil
@@ -124,5 +122,5 @@ def _lives(pid: int) -> bool:
     """Return whether a process is running; zombies do not count."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False

@@ -1,7 +1,5 @@
 """Use the real SLURM of slurm_hosts.sh as an ordinary user on its login node."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

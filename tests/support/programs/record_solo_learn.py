@@ -9,8 +9,6 @@ smaller batch size. To record the steps again, run this in the checkout, with th
     PYTHONPATH=build/solo-learn python -m tests.support.programs.record_solo_learn
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

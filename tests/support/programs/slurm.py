@@ -1,7 +1,5 @@
 """Simulate SLURM with small programs that behave as the commands of real_slurm.py do."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Create small pretraining runs with a method from a Python file."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

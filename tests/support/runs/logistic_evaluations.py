@@ -1,7 +1,5 @@
 """Create transfer evaluations of an untrained encoder, and record what they report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path

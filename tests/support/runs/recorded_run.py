@@ -1,7 +1,5 @@
 """Run a training task to its end and record what it reports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Protocol
 

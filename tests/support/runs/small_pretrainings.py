@@ -1,7 +1,5 @@
 """Create small pretraining specs without reading YAML files, and views of noise in place of a dataset."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

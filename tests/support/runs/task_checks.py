@@ -1,7 +1,5 @@
 """Check that the results of a training task do not depend on interruptions or on the number of ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@ sweep of the same table runs beside it in another PID namespace, as in a contain
 One run has to resume while its files give read errors.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import subprocess

@@ -3,8 +3,6 @@
 The rest of a command is real: planning, attempts, records, the files of encoders, reports and MLflow.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The model remembers only the command that last defined each experiment. The true
 commands in a new results directory, with the present files.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager

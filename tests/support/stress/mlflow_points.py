@@ -1,7 +1,5 @@
 """Check that MLflow has each point of the metric logs exactly once, and each result."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

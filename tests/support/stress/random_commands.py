@@ -3,8 +3,6 @@
 command_model.py has the rules that hold after every step. The rules here concern single commands.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Sequence

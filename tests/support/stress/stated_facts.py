@@ -1,7 +1,5 @@
 """Check the labels, the caption and the notes of a written table against the specs of the runs behind its numbers."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

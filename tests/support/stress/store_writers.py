@@ -5,8 +5,6 @@ them from a checkpoint, and sends the runs of both processes of its pair. All pr
 same moment. As on several nodes, no process sees the lock files of the others.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Run a sweep that reports to an MLflow server with PostgreSQL, and disturb the processes and files involved."""
 
-from __future__ import annotations
-
 import json
 import os
 import random
@@ -266,7 +264,7 @@ class DisturbedSweep:
         for path in sorted(self._checkout.home.glob("runs/*/attempt-*/lease.json")):
             try:
                 owner = json.loads(path.read_text())
-            except (FileNotFoundError, json.JSONDecodeError):
+            except FileNotFoundError, json.JSONDecodeError:
                 continue  # a process is just creating or deleting this file, because it begins or ends a run
             if pid := ours.get((owner["space"].rpartition("-")[2], owner["pid"])):
                 found.append((path.parents[1].name, pid))

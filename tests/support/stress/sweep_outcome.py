@@ -1,7 +1,5 @@
 """Check that a disturbed sweep leaves the same results as an undisturbed one, and no other files or processes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A user's files and results directory, in which commands run with cheap training and are observed from outside."""
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Read the files that commands write for experiments, and tell to which experiment each file belongs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple

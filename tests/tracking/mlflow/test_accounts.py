@@ -1,7 +1,5 @@
 """Start an MLflow server with accounts on PostgreSQL, and check which accounts get access."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """Check what a user finds in MLflow, with its own client, and that MLflow alone gives the tables of the records."""
 
-from __future__ import annotations
-
 import errno
 import json
 import math

@@ -1,7 +1,5 @@
 """The harness deletes nothing in MLflow, and a report never mixes its sources."""
 
-from __future__ import annotations
-
 import errno
 import math
 import shutil

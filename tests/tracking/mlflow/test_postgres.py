@@ -1,7 +1,5 @@
 """Check that nothing is lost or doubled if MLflow's server or its PostgreSQL is killed while many processes write."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from functools import partial

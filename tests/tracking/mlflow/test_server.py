@@ -1,7 +1,5 @@
 """Check that no number is lost or duplicated if a real MLflow server dies, returns, or loses its data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 
