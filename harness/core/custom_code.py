@@ -364,8 +364,6 @@ def _write_tree(node: ast.AST, words: list[str]) -> None:
             continue
         words.append(field)
         items = value if isinstance(value, list) else [value]
-        if isinstance(node, ast.JoinedStr):  # some versions of Python 3.12 add empty parts to an f-string
-            items = [item for item in items if not (isinstance(item, ast.Constant) and item.value == "")]
         for item in items:
             is_docstring = isinstance(item, ast.Expr) and isinstance(item.value, ast.Constant)
             if not isinstance(item, ast.AST):

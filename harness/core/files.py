@@ -117,7 +117,7 @@ def list_folder(folder: Path) -> list[Path]:
 def path_exists(path: Path | str) -> bool:
     """Do what `os.path.exists` does, but raise a failure of the storage, which it hides.
 
-    From Python 3.14 on, `Path.exists` and `Path.is_file` hide it too.
+    `Path.exists` and `Path.is_file` hide it too.
     """
     try:
         retry_read(lambda: os.stat(path), path)

@@ -251,9 +251,6 @@ def _resume_step(folder: Path) -> int:
 
 # The log
 
-# They are never freed: `print` of Python 3.11 holds no reference to its stream, and would crash in another thread.
-_used_streams: list[_Tee] = []
-
 
 class RunLog:
     """Keeps what a run prints, and its tracebacks, in one file for all its attempts and ranks.
@@ -281,7 +278,6 @@ class RunLog:
         """Copy Python's stdout and stderr to the log; the file descriptors stay, so that pdb keeps its terminal."""
         stdout = _Tee(sys.stdout, self)
         stderr = _Tee(sys.stderr, self)
-        _used_streams.extend((stdout, stderr))
         try:
             with redirect_stdout(stdout), redirect_stderr(stderr):
                 yield

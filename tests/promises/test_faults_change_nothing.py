@@ -4,11 +4,9 @@ Lost nodes need a cluster: end_to_end/test_nodes.py and cluster/test_real_slurm.
 end_to_end/test_chaos.py has a sweep with a fault of every kind.
 """
 
-import gc
 import os
 import signal
 import sys
-import weakref
 from pathlib import Path
 
 import pytest
@@ -103,15 +101,3 @@ def test_cleaning_keeps_results_that_no_experiment_needs_now() -> None:
     recipe.write_text(text)
     assert read_plan("mine")["to_run"] == 0
     assert read_outcome() == before
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("without_mlflow")
-def test_a_thread_may_still_print_when_a_run_ends() -> None:
-    """Python 3.11 crashes if `sys.stdout` is freed while another thread is inside `print`."""
-    streams = []
-    with watch_updates(lambda _: streams.extend(map(weakref.ref, (sys.stdout, sys.stderr)))):
-        run_here(*COMMAND)
-    gc.collect()
-    assert streams
-    assert all(stream() is not None for stream in streams)
