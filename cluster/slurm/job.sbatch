@@ -115,7 +115,7 @@ run_ray() {
       return 0
     fi
     kept=$(mktemp -d "$PWD/slurm-$SLURM_JOB_ID-ray-$SLURMD_NODENAME-XXXX") &&
-      cp -r "$folder/log" "$folder/ray/session_latest/logs" "$kept" 2>/dev/null
+      cp -R "$folder/log" "$folder/ray/session_latest/logs" "$kept" 2>/dev/null
     say "Ray exited on $SLURMD_NODENAME in attempt $attempt of $attempts; its logs are in $kept, and end with:"
     grep -sho 'Check failed.*' "$folder"/ray/session_latest/logs/raylet.{out,err} | head -n 1
     grep -vE '^(  File|    )' "$folder/log" | tail -n 20 # without the frames of a traceback
@@ -209,7 +209,7 @@ is_head_working() {
   is_alive "$head_step" && answers "${RAY_ADDRESS%:*}" "${RAY_ADDRESS##*:}" && grep -q "/ray-$SLURM_JOB_ID-.*/sockets/raylet" /proc/net/unix
 }
 
-is_preempted() { squeue --noheader --jobs="$job" --Format=PreemptTime | grep -q '[0-9]'; }
+is_preempted() { [[ $(squeue --noheader --jobs="$job" --Format=PreemptTime) = *[0-9]* ]]; }
 
 # Print why this allocation ends. At sites with send_user_signal, a preemption sends the same signal as the time limit.
 name_ending() {
