@@ -341,11 +341,17 @@ def advise_on_threads(plan: Plan, site: Site) -> str:
     return f"{problem}; HARNESS_THREADS={threads} gives each run more cores (this changes rounding)"
 
 
-def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
-    """Suggest bfloat16 if this CPU supports it. Precision is part of the run key, so only the user may change it."""
-    slow = [run for run in plan.list_full_size_runs() if getattr(run.spec, "precision", None) == "float32"]
+def suggest_precision(plan: Plan, site: Site, say: Say) -> None:
+    """Suggest the precision that is faster on this CPU. It is part of the run key, so only the user may change it."""
+    slower = "float32" if has_bfloat16_cpu() else "bfloat16"
+    slow = [run for run in plan.list_full_size_runs() if getattr(run.spec, "precision", None) == slower]
     matters = total_device_hours(slow) > total_device_hours(plan.missing) / 2
-    if matters and has_bfloat16_cpu() and _find_real_machine(site).memory_gb is None:
+    if not matters or _find_real_machine(site).memory_gb is not None:
+        return
+    if slower == "bfloat16":
+        problem = "this CPU has no bfloat16 instructions, so the runs may take many times longer than predicted"
+        say(f"{problem}; {PRECISION_VARIABLE}=float32 avoids this (it starts new runs)")
+    else:
         setting = "precision" if any(run.spec.is_pretraining for run in slow) else "evaluate.precision"
         say(f"this CPU supports bfloat16: --set {setting}=bfloat16 may be about twice as fast (it starts a new run)")
 

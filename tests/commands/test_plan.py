@@ -250,6 +250,22 @@ def test_bfloat16_is_cheap_only_on_a_cpu_that_has_it(request: pytest.FixtureRequ
     assert plan_hours("float32") == in_float32
 
 
+def test_float32_is_suggested_before_a_cpu_emulates_bfloat16(
+    request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, _: plan)
+    monkeypatch.setattr("harness.study.running._execute_with_ray", Mock(side_effect=InterruptedError))
+
+    def is_suggested() -> bool:
+        with pytest.raises(InterruptedError):
+            main(["run", IMAGENETTE])
+        return "HARNESS_PRECISION=float32" in capsys.readouterr().out
+
+    assert is_suggested()
+    request.getfixturevalue("bfloat16_cpu")
+    assert not is_suggested()
+
+
 @pytest.mark.parametrize(
     ("target", "variable", "threads"),
     [
