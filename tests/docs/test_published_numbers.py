@@ -188,6 +188,16 @@ def test_the_comparison_on_lightlys_recipe_reports_all_runs_of_its_protocol() ->
     assert any(mentions(row, *means, *difference) for row in read_rows(CHECKOUT / "README.md").splitlines())
 
 
+@pytest.mark.usefixtures("own_checkout")
+def test_the_page_on_imagenette_claims_only_the_recorded_results() -> None:
+    results = harness.results("accept-imagenette", source=RESULTS / "imagenette.json.gz")
+    top1 = results.query("metric == 'knn.top1'").dropna(subset="value")["value"]
+    page = (RESULTS / "imagenette.md").read_text()
+    claimed = re.findall(r"^\| [A-Z][\w ]+ \| (\d+\.\d) \|", page, re.MULTILINE)
+    assert claimed
+    assert claimed == [f"{value:.1f}" for value in top1]
+
+
 def test_the_page_on_imagenette_has_every_recorded_value_of_the_knn_monitor() -> None:
     curves = pd.read_csv(RESULTS / "imagenette_curves.csv")
     page = (RESULTS / "imagenette.md").read_text()
