@@ -1,4 +1,4 @@
-# The first two epochs of a published SimCLR on CIFAR-10, whose losses docs/benchmarks.md compares with ours:
+# The first two epochs of a published SimCLR on CIFAR-10, whose losses docs/results/README.md compares with ours:
 # github.com/nirbhay-design/RepresentationLearningAlgorithms at 19f7659, logs/simclr.c10.r18.e800.log.
 # Fixed before the first run: a mean loss within 0.1 of theirs in both epochs counts as agreement.
 # What still differs: their epochs end with a short batch, their GPU may use TF32, and they average the losses of all

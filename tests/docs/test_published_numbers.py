@@ -215,7 +215,7 @@ def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -
     results = harness.results("conv4", source=RESULTS / "conv4.json.gz")
     top1 = results[results.metric == "linear.top1"].set_index("cell").value
     assert abs(top1["simclr_variant"] - 60.43) < 1.5
-    assert mentions(read_rows(CHECKOUT / "docs" / "benchmarks.md"), *(f"{value:.2f}" for value in top1))
+    assert mentions(read_rows(RESULTS / "README.md"), *(f"{value:.2f}" for value in top1))
     assert mentions(read_rows(CHECKOUT / "README.md"), f"{top1['simclr_variant']:.2f}")
 
 
@@ -226,7 +226,7 @@ def test_the_recorded_simclr_losses_are_within_their_margin_of_the_published_log
     for steps, published in ((range(1, 99), 6.204), (range(99, 196), 5.977)):
         loss = fmean(point.metrics["pretrain.loss"] / 2 for point in points if point.step in steps)
         assert abs(loss - published) < 0.1
-        for page in ("README.md", "docs/benchmarks.md"):
+        for page in ("README.md", "docs/results/README.md"):
             assert mentions(read_rows(CHECKOUT / page), f"{loss:.3f}")
 
 
