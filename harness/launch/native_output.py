@@ -24,9 +24,10 @@ CRASH = "Fatal Python error: "  # faulthandler prints this, and then the signal,
 SEARCHED_LINES = 5000  # the stacks of all threads follow the cause of a crash
 SHOWN_LINES = 8
 SHOWN_COLUMNS = 300
-# In faulthandler's traceback: the stacks of other threads, and all but three frames of the thread that has crashed.
+# In faulthandler's traceback: other threads' stacks, all but three frames of the crashed thread, and its C stack.
 OTHER_THREADS = re.compile(r"^Thread 0x.*\n(  .*\n)*", re.MULTILINE)
 OUTER_FRAMES = re.compile(r"^Current thread 0x.*\n((?:  .*\n){0,3})(  .*\n)*", re.MULTILINE)
+C_STACK = re.compile(r"^Current thread's C stack.*\n(  .*\n)*", re.MULTILINE)
 # Ray Train's traceback of an exception, whose message the failure already has
 TRAIN_TRACEBACK = re.compile(
     r"^Error in training function:\n(Traceback.*\n( .*\n)*.*\n(\n.*exception.*\n\n)?)+", re.MULTILINE
@@ -88,6 +89,7 @@ def list_relevant_lines(outputs: Mapping[int, str]) -> list[str]:
     for rank in sorted(outputs, key=lambda rank: (rank not in waiting, CRASH not in outputs[rank], rank)):
         text = TRAIN_TRACEBACK.sub("", outputs[rank])
         text = OTHER_THREADS.sub("", text)
+        text = C_STACK.sub("", text)
         text = OUTER_FRAMES.sub(r"\1" if CRASH in text else "", text)  # any thread may have received STACK_SIGNAL
         text = UPLOADED_CODE.sub("", text)
         lines = [line for line in text.splitlines() if not IRRELEVANT.search(line)]
