@@ -29,7 +29,7 @@ from harness.tracking.records import MetricLog, Record, RunsFolder
 KEY = "a" * 16
 STEPS = 1
 FACTS: dict[str, Any] = {"key": KEY, "kind": "", "spec": {}, "environment": {}, "started_unix_s": 0.0}
-OPERATIONS = ("link", "listdir", "rename", "replace", "stat")
+OPERATIONS = ("link", "listdir", "rename", "replace", "scandir", "stat")
 PLAIN = (str, int, Path, Record, list, tuple, type(None))
 
 
