@@ -70,7 +70,7 @@ def test_large_files_are_refused(content: str, names: list[object], tmp_path: Pa
 def test_deeply_nested_files_are_refused(content: str, tmp_path: Path) -> None:
     error = refuse(tmp_path / "file.yaml", content)
     assert mentions(error, "file.yaml")
-    assert isinstance(error.__context__, RecursionError)
+    assert isinstance(error.__context__, RecursionError) or "nesting" in error.__context__.problem  # libyaml's limit
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:
