@@ -111,7 +111,6 @@ def requested_cuda(folder: Path, system: str = PC) -> list[str]:
         (PC, "cuda", ["13"]),
         (PC, "cuda12", ["12"]),
         (ARM_SERVER, "cuda", ["13"]),
-        (ARM_SERVER, "cpu", []),
         (MAC, "", []),
     ],
 )
@@ -124,12 +123,13 @@ def test_each_platform_gets_its_torch_with_hashes(tmp_path: Path, system: str, c
     assert not (tmp_path / "unhashed").read_text()
 
 
-def test_the_cpu_build_leaves_out_cuda_and_only_its_two_packages_lack_hashes(tmp_path: Path) -> None:
-    assert run_make(tmp_path, "setup", HARNESS_TORCH="cpu").returncode == 0
-    locked = read_lock_file(CHECKOUT / "requirements.lock")
+@pytest.mark.parametrize("system", [PC, ARM_SERVER])
+def test_the_cpu_build_leaves_out_cuda_and_only_its_two_packages_lack_hashes(tmp_path: Path, system: str) -> None:
+    assert run_make(tmp_path, "setup", SYSTEM=system, HARNESS_TORCH="cpu").returncode == 0
+    locked = read_lock_file(CHECKOUT / "requirements.lock", system)
     unhashed = (tmp_path / "unhashed").read_text().split()
     assert unhashed == [f"{name}{locked[name]}+cpu" for name in ("torch", "torchvision")]
-    left_out = locked.keys() - read_lock_file(tmp_path / "requested").keys()
+    left_out = locked.keys() - read_lock_file(tmp_path / "requested", system).keys()
     cuda = {name for name in locked if name.startswith(("nvidia-", "cuda-"))}
     assert left_out == {"torch", "torchvision", "triton", "ffcv"} | cuda
 
