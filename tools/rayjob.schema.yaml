@@ -22,8 +22,10 @@ $defs:
   cluster:
     type: object
     additionalProperties: false
-    required: [headGroupSpec, workerGroupSpecs]
+    required: [rayVersion, authOptions, headGroupSpec, workerGroupSpecs]
     properties:
+      rayVersion: {type: string} # KubeRay refuses authOptions without it
+      authOptions: {const: {mode: token}}
       headGroupSpec:
         type: object
         additionalProperties: false

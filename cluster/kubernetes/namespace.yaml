@@ -31,7 +31,7 @@ spec:
   accessModes: [ReadWriteMany]
   resources: {requests: {storage: 1Ti}}
 ---
-# Ray has no authentication here, so the cluster's network plugin must enforce this policy.
+# The ports of torch.distributed have no authentication, so the cluster's network plugin must enforce this policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: ray, namespace: byol}

@@ -34,6 +34,8 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
   rayClusterSpec:
+    rayVersion: 2.61.0
+    authOptions: {mode: token} # KubeRay gives all pods the same token, without which Ray does not start
     headGroupSpec:
       rayStartParams:
         num-cpus: "0" # the head runs the driver only, and does no training

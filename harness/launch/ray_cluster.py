@@ -181,7 +181,7 @@ def _join_cluster(address: str) -> str | None:
             runtime_env={"env_vars": variables, "py_modules": [str(PACKAGE_FOLDER)]},
         )
     except AuthenticationError:
-        remedy = "set RAY_AUTH_MODE=token, and RAY_AUTH_TOKEN_PATH to a file with the cluster's token"
+        remedy = "set RAY_AUTH_TOKEN_PATH to a file with the cluster's token, or RAY_AUTH_MODE=disabled if it has none"
         raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: Ray's token is missing or wrong", remedy) from None
     except (ConnectionError, RuntimeError, ValueError) as error:
         raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: {first_line(error)}") from None

@@ -21,17 +21,17 @@ TOKEN_VARIABLES = ("RAY_AUTH_TOKEN", "RAY_AUTH_TOKEN_PATH")
 def use_temporary_token() -> Iterator[None]:
     """Give a local Ray a token that is in no file, unless the user has set one.
 
-    The variables are restored afterwards, because a notebook or its children may go on to join a cluster.
+    The token is removed afterwards, because a notebook or its children may go on to join a cluster.
     """
-    unset = [name for name in ("RAY_AUTH_TOKEN", "RAY_AUTH_MODE") if name not in os.environ]  # Ray sets the mode
-    if not _is_token_set():
+    is_temporary = not _is_token_set()
+    if is_temporary:
         os.environ["RAY_AUTH_TOKEN"] = secrets.token_hex(32)
     _forget_loaded_token()
     try:
         yield
     finally:
-        for name in unset:
-            os.environ.pop(name, None)
+        if is_temporary:
+            os.environ.pop("RAY_AUTH_TOKEN", None)
 
 
 def use_token_of_cluster() -> None:
