@@ -14,6 +14,7 @@ import errno
 import json
 import os
 import socket
+import stat
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -126,6 +127,25 @@ def path_exists(path: Path | str) -> bool:
             raise
         return False
     return True
+
+
+def is_folder(path: Path) -> bool:
+    """Do what `Path.is_dir` does, but raise OSError for a path that is there and cannot be examined."""
+    return stat.S_ISDIR(_read_mode(path))
+
+
+def is_file(path: Path) -> bool:
+    """Do what `Path.is_file` does, but raise OSError for a path that is there and cannot be examined."""
+    return stat.S_ISREG(_read_mode(path))
+
+
+def _read_mode(path: Path) -> int:
+    try:
+        return retry_read(lambda: os.stat(path), path).st_mode
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return 0
+        raise
 
 
 def is_listed(path: Path) -> bool:

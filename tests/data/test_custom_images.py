@@ -1,5 +1,6 @@
 """Test datasets of a user's own images: none is silently lost, mislabelled, or used for both training and testing."""
 
+import errno
 import hashlib
 import io
 import json
@@ -35,6 +36,7 @@ from harness.specs.datasets import dataset_facts
 from harness.tracking.records import Record, RunsFolder
 from tests.data.test_every_dataset import middle, silent
 from tests.support.datasets import forget_datasets
+from tests.support.failing_storage import STAT, failing
 from tests.support.messages import mentions, raises_naming
 
 pytestmark = pytest.mark.slow
@@ -423,6 +425,14 @@ def test_every_file_is_used_or_counted(folder: Path) -> None:
     assert tells(said, LINKED_FOLDERS, 1, "rose/all")
     assert tells(said, HIDDEN, 2, ".cache")
     assert tells(said, NO_IMAGES, 3, "2 .heic", 1, "rose/a.heic")
+
+
+@pytest.mark.parametrize("name", ["rose", "rose/more"])
+def test_a_folder_that_cannot_be_examined_is_not_left_out(folder: Path, name: str) -> None:
+    """This happens to a link into another user's private folder."""
+    write_file(folder / "rose/more/a.jpg", FILES["rose/4.jpg"])
+    with failing(f"*/{name}", calls=STAT, code=errno.EACCES), raises_naming(DataError, name):
+        read(folder)
 
 
 @pytest.mark.parametrize("parquet", [False, True], ids=["folder", "parquet"])

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from PIL import ExifTags, Image, ImageOps
 
 from harness.core.errors import DataError
+from harness.core.files import is_folder
 from harness.core.text import Say, pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
 
@@ -51,7 +52,7 @@ ImageFile = bytes | Image.Image
 
 def has_subfolders(root: Path) -> bool:
     """Return whether a folder contains folders that could be classes or splits."""
-    return any(not folder.name.startswith(".") and folder.is_dir() for folder in root.glob("*"))
+    return any(not folder.name.startswith(".") and is_folder(folder) for folder in root.glob("*"))
 
 
 def list_class_folders(root: Path, say: Say) -> list[tuple[str, str, Path]]:
@@ -117,7 +118,7 @@ def _find_split_folders(root: Path) -> dict[Path, str]:
 
 
 def _subfolders(path: Path) -> list[Path]:
-    return sorted(child for child in path.iterdir() if child.is_dir() and not child.name.startswith("."))
+    return sorted(child for child in path.iterdir() if not child.name.startswith(".") and is_folder(child))
 
 
 def _list_classes(top: Path, left_out: _LeftOut) -> list[Path]:
@@ -138,7 +139,7 @@ def _walk_images(folder: Path, left_out: _LeftOut, linked_levels: int = 0) -> It
             left_out[HIDDEN].append(path)
         elif path.suffix.lower() in IMAGE_SUFFIXES:
             yield path
-        elif not path.is_dir():
+        elif not is_folder(path):
             left_out[NO_IMAGES].append(path)
         elif path.is_symlink() and (linked_levels <= 0 or folder.resolve().is_relative_to(path.resolve())):
             left_out[LINKED_FOLDERS].append(path)  # it may lead in a circle, or into another class

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.errors import ConfigError, first_line
-from harness.core.files import read_file
+from harness.core.files import is_file, read_file
 from harness.core.text import mask_secrets
 
 HUB_NAME = re.compile(r"[A-Za-z0-9][\w.-]*/\w[\w.-]*", re.ASCII)
@@ -180,7 +180,7 @@ def require_transformers(reference: str) -> None:
 
 def list_weights_files(folder: Path, reference: str) -> list[Path]:
     """Return the files that hold the weights of a model."""
-    present = [folder / name for name in WEIGHTS_FILES if (folder / name).is_file()]
+    present = [folder / name for name in WEIGHTS_FILES if is_file(folder / name)]
     if not present:
         raise ConfigError(f"{reference} has no weights", f"it needs {WEIGHTS_FILES[0]} or {WEIGHTS_FILES[2]}")
     first = present[0]
@@ -194,5 +194,5 @@ def list_weights_files(folder: Path, reference: str) -> list[Path]:
 
 def list_model_files(folder: Path, reference: str) -> list[Path]:
     """Return all files of a model's folder on which its encoder depends."""
-    settings = [folder / name for name in (CONFIG_FILE, PREPROCESSOR_FILE) if (folder / name).is_file()]
+    settings = [folder / name for name in (CONFIG_FILE, PREPROCESSOR_FILE) if is_file(folder / name)]
     return [*settings, *list_weights_files(folder, reference)]

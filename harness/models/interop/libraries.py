@@ -23,6 +23,7 @@ from torch import Tensor, nn
 from harness.core.compile_cache import use_private_compile_cache
 from harness.core.custom_code import execute_code, find_imported_files, read_code, refuse_uncopied_imports
 from harness.core.errors import ConfigError, UserError, classify_custom_error, first_line
+from harness.core.files import is_file
 from harness.core.from_dict import unknown_name_message
 from harness.models.encoder import Encoder
 from harness.models.interop.hub import (
@@ -220,7 +221,7 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
             tensors |= read_state_dict(file)
     if library == "timm":
         return load_timm_model(config, tensors, reference)
-    has_preprocessor = (folder / PREPROCESSOR_FILE).is_file()
+    has_preprocessor = is_file(folder / PREPROCESSOR_FILE)
     preprocessing = read_json_object(folder / PREPROCESSOR_FILE, reference) if has_preprocessor else {}
     with errors_of_network(reference), forbid_fetching():
         return _load_transformers_model(config, preprocessing, tensors, reference)

@@ -23,6 +23,7 @@ from torch import Tensor
 from torch.serialization import MAGIC_NUMBER, safe_globals
 
 from harness.core.errors import ConfigError
+from harness.core.files import is_file
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.restricted_pickle import ForbiddenPickleError, RestrictedUnpickler
 from harness.core.text import escape_controls
@@ -318,7 +319,7 @@ def read_exported_facts(checkpoint: Path) -> tuple[EncoderConventions, dict[str,
     """Return the normalisation and all facts that `harness export` has written beside a .pth file, or the defaults."""
     path = metadata_file(checkpoint)
     try:
-        metadata = json.loads(path.read_bytes()) if path.is_file() else None
+        metadata = json.loads(path.read_bytes()) if is_file(path) else None
         if not (isinstance(metadata, dict) and metadata.get("inputs") == "normalised"):  # it is not from an export
             return TORCH_CONVENTIONS, {}
         conventions = from_dict(EncoderConventions, {name: metadata.get(name) for name in ("mean", "std")})

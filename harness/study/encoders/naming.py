@@ -21,7 +21,7 @@ from harness.config.experiment.encoders import EncoderDescription, read_descript
 from harness.config.find_files import experiment_file_names, folder_for_kind, unnamed_encoders_folder
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
-from harness.core.files import create_json_once, make_folder, write_user_file
+from harness.core.files import create_json_once, is_file, make_folder, write_user_file
 from harness.core.paths import output_root, prepare_imported_folder
 from harness.specs.encoders import FILE_ENDINGS
 from harness.specs.run_key import run_key, to_json_value
@@ -39,10 +39,10 @@ def check_name_is_free(name: str, described: EncoderDescription) -> None:
     """Raise ConfigError if a name is invalid or belongs to another encoder."""
     check_name(name)
     path = folder_for_kind("imported") / f"{name}.yaml"
-    if path.exists() and read_description(name).spec != described.spec:
+    if is_file(path) and read_description(name).spec != described.spec:
         raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
     claim = _claim_path(name)
-    if claim.exists() and json.loads(claim.read_bytes()) != described.digest:
+    if is_file(claim) and json.loads(claim.read_bytes()) != described.digest:
         raise ConfigError(f"--as {name}: already names another encoder in HARNESS_HOME", "choose another name")
 
 
