@@ -218,4 +218,4 @@ def has_bfloat16_cpu() -> bool:
     if not CPU_INFO.exists():
         return False
     flags = CPU_INFO.read_text().split()
-    return "avx512_bf16" in flags or "amx_bf16" in flags
+    return any(flag in flags for flag in ("avx512_bf16", "amx_bf16", "bf16"))  # the last one is ARM's
