@@ -18,8 +18,9 @@ is_suitable() {
 
 # Print the interpreter that HARNESS_PYTHON names, or the first suitable one.
 find_python() {
-  local candidate
-  for candidate in ${HARNESS_PYTHON:-python$python_version python3 python}; do
+  local candidate candidates=("python$python_version" python3 python)
+  [ -z "${HARNESS_PYTHON:-}" ] || candidates=("$HARNESS_PYTHON")
+  for candidate in "${candidates[@]}"; do
     if is_suitable "$candidate"; then
       echo "$candidate"
       return
