@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measure the speed of training steps on one GPU, in under eight minutes: `bench/gpu.sh FOLDER` in the checkout. The
-# script needs only torch and torchvision. For comparisons, it also installs bench/requirements.txt into .venv/bench if
+# script needs Python 3.14, torch and torchvision. For comparisons, it installs bench/requirements.txt into .venv/bench if
 # it can. The most important measurements come first, because the rest are skipped when time runs out.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 folder=${1:?where the JSON files go}
 mkdir -p "$folder"
-python=$(command -v .venv/bin/python || command -v python3)
+python=$(command -v .venv/bin/python || command -v python3.14) || { echo "bench/gpu.sh: needs Python 3.14" >&2; exit 2; }
 end=$((SECONDS + 460))
 
 [ -d .venv/bench/lightly ] ||
