@@ -377,10 +377,10 @@ def test_a_process_compiles_for_any_number_of_runs(
     runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     execute_run(write_spec(runs, tiny_specs[0]), run_context)
-    monkeypatch.setattr(compilation, "RECOMPILE_LIMIT", 2)  # for the batches of the training and of the scoring
+    monkeypatch.setattr(compilation, "RECOMPILE_LIMIT", 3)  # for the batches of training, validation and test
     backend = Mock(side_effect=compile_correctly)
     counts = []
-    with use_compiler(backend.__call__), torch._dynamo.config.patch(recompile_limit=2, accumulated_recompile_limit=16):
+    with use_compiler(backend.__call__), torch._dynamo.config.patch(recompile_limit=3, accumulated_recompile_limit=24):
         for seed, batch in enumerate((128, 64, 64)):
             execute_run(
                 write_spec(runs, replace(tiny_specs[1], seed=seed, batch_size=batch)),
