@@ -39,6 +39,7 @@ from harness.specs.code_file import CODE_SOURCES
 from harness.launch.debug import execute_in_process
 plan, site, sources = pickle.load(open(sys.argv[1], "rb"))
 CODE_SOURCES.update(sources)
+sys.ps1 = ">>> "  # as in an interactive session; elsewhere, quitting pdb ends the process
 try:
     execute_in_process(plan, site, print)
 except KeyboardInterrupt:
