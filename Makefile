@@ -161,7 +161,7 @@ test: .venv/dev .venv/ffcv ## test the code that computes numbers and keys, and 
 
 # There are more workers than cores, because some tests wait for servers and clusters.
 test-rest: .venv/dev .venv/ffcv .venv/test_tools ## run the other tests: commands, a full-length table, faults, clusters, servers and browsers
-	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "(slow or server or browser) and not (soak or calibrate or cluster)" tests $(ARGS)
+	@$(PYTEST) -n $$(($(CORES) + 1)) $(BY_FILE) -m "(slow or server or browser) and not (soak or calibrate or cluster)" tests $(ARGS)
 
 test-all: test test-rest ## run both, as CI does
 
@@ -174,7 +174,7 @@ test-all: test test-rest ## run both, as CI does
 	@touch $@
 
 soak: .venv/dev .venv/ffcv .venv/test_tools .venv/cuda12/ready ## run the exhaustive and random tests, the mock GPUs with the torch for CUDA 12, and a sweep under random faults [ARGS='--seed 0 1']
-	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak tests
+	@$(PYTEST) -n $(CORES) --dist worksteal -m soak tests
 	@PYTHONPATH="$(CURDIR)/.venv/cuda12" $(PYTEST) -n $(CORES) --dist worksteal tests/test_gpu_tests.py tests/end_to_end/test_mock_gpus.py
 	@.venv/bin/python -m tests.support.stress.chaos $(ARGS)
 
