@@ -4,6 +4,7 @@ import tracemalloc
 from pathlib import Path
 
 import pytest
+import yaml
 
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
@@ -70,7 +71,9 @@ def test_large_files_are_refused(content: str, names: list[object], tmp_path: Pa
 def test_deeply_nested_files_are_refused(content: str, tmp_path: Path) -> None:
     error = refuse(tmp_path / "file.yaml", content)
     assert mentions(error, "file.yaml")
-    assert isinstance(error.__context__, RecursionError) or "nesting" in error.__context__.problem  # libyaml's limit
+    # libyaml reads ahead over opening brackets, and reaches its own limit first
+    cause = yaml.scanner.ScannerError if content.startswith("a: [") else RecursionError
+    assert isinstance(error.__context__, cause)
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:

@@ -102,11 +102,12 @@ def test_a_public_token_file_in_a_read_only_home_is_refused(token_file: Path, mo
         pytest.fail("it has joined the cluster")
 
 
+@pytest.mark.parametrize("mode", [{}, {"RAY_AUTH_MODE": "token"}])
 @pytest.mark.usefixtures("token_file")
-def test_a_cluster_gets_its_own_token_after_a_local_ray() -> None:
+def test_a_cluster_gets_its_own_token_after_a_local_ray(mode: dict[str, str]) -> None:
     """In a notebook, the same process or its children may join a cluster later."""
     command = [sys.executable, "-c", JOIN_AFTER_LOCAL_RAY]
-    subprocess.run(command, env=os.environ | python_path(CHECKOUT), check=True)
+    subprocess.run(command, env=os.environ | python_path(CHECKOUT) | mode, check=True)
 
 
 def test_a_missing_token_gives_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
