@@ -11,21 +11,19 @@ from pathlib import Path
 import pytest
 
 pytest.importorskip("ray")
-from ray.cluster_utils import Cluster
-
 from harness.cli import main
 from harness.data.preparation.prepare import prepare_dataset
 from harness.launch.doctor import workers
 from harness.launch.ray_cluster import connect_to_ray
+from tests.support.local_cluster import LocalCluster
 from tests.support.messages import mentions
-from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    cluster = LocalCluster()
     cluster.add_node(num_cpus=1)
     cluster.add_node(num_cpus=1)
     yield cluster.address

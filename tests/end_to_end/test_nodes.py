@@ -31,11 +31,10 @@ from tests.support.mock_cuda import describe_gpus
 from tests.support.planted_faults import assert_smoke_test_finds
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
-from tests.support.ray_settings import RAY_HEAD_OPTIONS
 from tests.support.yaml_files import edit_yaml
 
 pytest.importorskip("ray")
-from ray.cluster_utils import Cluster
+from tests.support.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 COMMAND = ("run", "table5b", "--seeds", "1")
@@ -51,10 +50,10 @@ def other_code(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.fixture(scope="module")
-def cluster(other_code: str) -> Iterator[Cluster]:
+def cluster(other_code: str) -> Iterator[LocalCluster]:
     """Start a Ray cluster of one worker node and a head that executes no runs."""
     environment = python_path(other_code)
-    whole = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS | {"env_vars": environment})
+    whole = LocalCluster(env_vars=environment)
     whole.add_node(num_cpus=2, env_vars=environment)
     yield whole
     whole.shutdown()
@@ -69,14 +68,14 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     return made
 
 
-def start_driver(checkout: Checkout, cluster: Cluster, said: Path) -> Child:
+def start_driver(checkout: Checkout, cluster: LocalCluster, said: Path) -> Child:
     """Start a sweep in a separate process that connects to the cluster; its output is written to the file `said`."""
     variables = {**cluster_variables(cluster), "HARNESS_DEVICES": "2"}
     with said.open("w") as out:
         return Child(**checkout.command(*COMMAND, **variables), stdout=out, stderr=subprocess.PIPE)
 
 
-def cluster_variables(cluster: Cluster) -> dict[str, str]:
+def cluster_variables(cluster: LocalCluster) -> dict[str, str]:
     """Return the environment variables with which a sweep connects to the cluster.
 
     A sweep can connect to the cluster only if it uses the same authentication mode as the process of the tests.
@@ -100,13 +99,13 @@ def last_checkpoint(attempt: Path) -> str:
     return max((path.name for path in attempt.glob("checkpoints/checkpoint-*.pt")), default="")
 
 
-def node_of(cluster: Cluster, pid: int) -> Any:
+def node_of(cluster: LocalCluster, pid: int) -> Any:
     """Return the simulated node on which a process runs."""
     parents = {parent.pid for parent in psutil.Process(pid).parents()}
     return next(one for one in cluster.worker_nodes if raylet_pid(one) in parents)
 
 
-def kill_node_of(cluster: Cluster, pid: int) -> set[int]:
+def kill_node_of(cluster: LocalCluster, pid: int) -> set[int]:
     """Send SIGKILL to all processes on the simulated node where process `pid` runs, and return their ids."""
     node = node_of(cluster, pid)
     everything = {raylet_pid(node), *(child.pid for child in psutil.Process(raylet_pid(node)).children(recursive=True))}
@@ -122,7 +121,7 @@ def raylet_pid(node: Any) -> int:
     return pid
 
 
-def train_controller(cluster: Cluster) -> psutil.Process:
+def train_controller(cluster: LocalCluster) -> psutil.Process:
     """Return the process of Ray Train's controller, if the cluster executes one run with several workers."""
     started = {
         child.pid for node in cluster.list_all_nodes() for child in psutil.Process(raylet_pid(node)).children(True)
@@ -165,7 +164,7 @@ def fake_other_torch(folder: Path) -> str:
 
 @pytest.mark.soak
 def test_faulty_nodes_are_named_and_avoided(
-    cluster: Cluster, mock_cuda: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: LocalCluster, mock_cuda: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One node has another version of torch, and one has no fabric manager. Both are larger than the healthy node."""
     checkout = Checkout(tmp_path, cells={"byol": {}})
@@ -188,7 +187,9 @@ def test_faulty_nodes_are_named_and_avoided(
 
 
 @pytest.mark.parametrize("deaths", [1, pytest.param(4, marks=pytest.mark.soak)])
-def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: str, deaths: int, tmp_path: Path) -> None:
+def test_a_run_that_advances_survives_its_nodes(
+    cluster: LocalCluster, other_code: str, deaths: int, tmp_path: Path
+) -> None:
     """Check more deaths than a run has retries; after the last, the run must wait until its lease has expired.
 
     All nodes use the code of the driver.
@@ -216,13 +217,13 @@ def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: st
 
 
 @pytest.mark.soak
-def test_a_smoke_test_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_smoke_test_finds_a_fault_at_the_end_of_a_run(cluster: LocalCluster, tmp_path: Path) -> None:
     assert_smoke_test_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
 
 
 @pytest.mark.soak
 def test_runs_of_a_dead_node_continue_on_others(
-    checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
+    checkout: Checkout, cluster: LocalCluster, other_code: str, tmp_path: Path
 ) -> None:
     """Check that runs of a dead node continue on other nodes with unchanged results; other runs are unaffected.
 
@@ -290,7 +291,7 @@ def rank_main(_rank: int, key: str, run_context: RunContext) -> None:
 def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> None:
     """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
     checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
-    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    nodes = LocalCluster()
     command = checkout.command(*COMMAND, **cluster_variables(nodes), HARNESS_DEVICES="2")
     try:
         nodes.add_node(num_cpus=2)
@@ -306,7 +307,7 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
 
 
 @pytest.mark.soak
-def test_sigterm_and_a_dead_head_both_end_a_sweep(cluster: Cluster, tmp_path: Path) -> None:
+def test_sigterm_and_a_dead_head_both_end_a_sweep(cluster: LocalCluster, tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     command = checkout.command(*COMMAND, **cluster_variables(cluster), RAY_gcs_rpc_server_reconnect_timeout_s="8")

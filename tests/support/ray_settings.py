@@ -6,6 +6,3 @@ import secrets
 # also starts processes in advance, which no test uses.
 RAY_TEST_ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_prestart_worker_first_driver": "0"}
 RAY_TEST_ENVIRONMENT["RAY_AUTH_TOKEN"] = secrets.token_hex(32)  # otherwise, `ray.init` writes one into the user's home
-# The dashboard of a Ray cluster starts Python processes of its own, and the harness must work without it: neither the
-# SLURM scripts nor a local Ray start it.
-RAY_HEAD_OPTIONS = {"num_cpus": 0, "include_dashboard": False}

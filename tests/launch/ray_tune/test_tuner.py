@@ -28,15 +28,14 @@ from harness.planning.site import Site
 from harness.tracking.attempts import begin_attempt
 from harness.tracking.records import Record, RunsFolder
 from harness.training.distributed import gather_objects
-from tests.support.ray_settings import RAY_HEAD_OPTIONS
 from tests.support.small_disk import fill_disk, mount_small_disk
 
 pytest.importorskip("ray.tune")
 import ray.train.torch
-from ray.cluster_utils import Cluster
 
 from harness.launch.ray_train import trainer
 from harness.launch.ray_tune import node_health, sweep, trial, tuner
+from tests.support.local_cluster import LocalCluster
 
 Planning = Callable[..., Plan]
 
@@ -162,7 +161,7 @@ def test_a_table_is_made_although_one_of_three_nodes_is_faulty(
     resources = {wide: on_gpus(2), narrow: on_gpus(1)}
     replace_training(monkeypatch)
     monkeypatch.setattr(sweep, "choose_resources", lambda *_: resources)
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    cluster = LocalCluster()
     try:
         for size, variables in ((8, {"BROKEN": "1"}), (2, {}), (1, {})):
             cluster.add_node(num_cpus=size, num_gpus=size, resources={"gpu_memory_gb": 80}, env_vars=variables)
@@ -191,7 +190,7 @@ def test_runs_of_mixed_widths_on_two_nodes_all_get_their_turn(
     resources = {run.key: widths.get(place, half) for place, run in enumerate(plan.runs)}
     replace_training(monkeypatch)
     monkeypatch.setattr(sweep, "choose_resources", lambda *_: resources)
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    cluster = LocalCluster()
     try:
         for _ in range(2):
             cluster.add_node(num_cpus=4, num_gpus=2, resources={"gpu_memory_gb": 80})
