@@ -380,6 +380,12 @@ def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def without_placement_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a searcher hand out runs with several workers, without asking Ray what it has reserved."""
+    monkeypatch.setattr("harness.launch.ray_train.placement_groups.list_groups", set)
+
+
+@pytest.fixture
 def home_with_garbage(
     runs: RunsFolder, write_record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> tuple[Path, Path]:

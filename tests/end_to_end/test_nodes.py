@@ -121,14 +121,13 @@ def raylet_pid(node: Any) -> int:
     return pid
 
 
-def train_controller(cluster: LocalCluster) -> psutil.Process:
-    """Return the process of Ray Train's controller, if the cluster executes one run with several workers."""
+def find_actors(cluster: LocalCluster, name: str) -> list[psutil.Process]:
+    """Return the processes of the cluster's actors that have this class."""
     started = {
         child.pid for node in cluster.list_all_nodes() for child in psutil.Process(raylet_pid(node)).children(True)
     }
     processes = (one for one in psutil.process_iter(["cmdline"]) if one.pid in started)
-    (found,) = (one for one in processes if "TrainController" in " ".join(one.info["cmdline"] or ()))
-    return found
+    return [one for one in processes if name in " ".join(one.info["cmdline"] or ())]
 
 
 def move_leases_to_other_host(checkout: Checkout, dead: set[int]) -> set[str]:
@@ -288,7 +287,8 @@ def rank_main(_rank: int, key: str, run_context: RunContext) -> None:
 
 
 @pytest.mark.soak
-def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> None:
+@pytest.mark.parametrize("moment", ["starting", "training"])
+def test_a_run_continues_after_the_death_of_its_controller(moment: str, tmp_path: Path) -> None:
     """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
     checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
     nodes = LocalCluster()
@@ -296,14 +296,18 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     try:
         nodes.add_node(num_cpus=2)
         with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as driver:
-            (key,) = driver.until(lambda: pids_of_young_runs(checkout))
-            train_controller(nodes).kill()
+            if moment == "starting":  # Ray Train creates this actor after the reservation, and before the workers
+                driver.until(lambda: find_actors(nodes, "SynchronizationActor"))
+            else:
+                driver.until(lambda: pids_of_young_runs(checkout))
+            (controller,) = find_actors(nodes, "TrainController")
+            controller.kill()
             said, complaint = driver.communicate()
     finally:
         nodes.shutdown()
     assert driver.returncode == 0, said + complaint
-    runs = RunsFolder(checkout.home / "runs")
-    assert key in finished_records(runs)
+    records = finished_records(RunsFolder(checkout.home / "runs"))
+    assert "pretrain" in {record.kind for record in records.values()}
 
 
 @pytest.mark.soak

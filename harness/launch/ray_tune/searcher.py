@@ -5,7 +5,6 @@ the trials on nodes, and ASHA stops the poor trials of a search. A failed run is
 own retries cannot avoid the node on which the run failed.
 """
 
-import json
 import math
 import time
 from collections import defaultdict
@@ -14,10 +13,8 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-import ray
 from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
-from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.paths import display_path
@@ -27,6 +24,7 @@ from harness.launch.native_output import list_relevant_lines, move_output_to_log
 from harness.launch.progress import label_run
 from harness.launch.queue import RunQueue
 from harness.launch.ray_cluster import Node, count_places, list_nodes, locate_error, name_hosts
+from harness.launch.ray_train.placement_groups import PlacementGroups
 from harness.launch.ray_tune.early_stopping import ASHA_TENTHS, TrialRanking
 from harness.launch.ray_tune.nccl_check import find_working_nodes
 from harness.launch.ray_tune.node_health import (
@@ -100,6 +98,7 @@ class PlanSearcher(Searcher):
         self._setup = setup
         self._say = say
         self.watchdog = Watchdog(setup, say)
+        self._placement_groups = PlacementGroups(setup)
         self._trials: dict[str, _Trial] = {}
         self._to_replay: dict[str, PlannedRun] = {}  # the runs that were part of another run's trial, by key
         self._replay_id: str | None = None  # the trial that is reporting the results of one of these runs
@@ -176,6 +175,8 @@ class PlanSearcher(Searcher):
                 }
                 self._trials[trial_id] = _Trial(run, others, resources, self._queue.find_checkpoint(run.key), avoided)
                 self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
+                if resources.workers > 1:
+                    self._placement_groups.add_trial(trial_id)
                 self._to_replay.pop(run.key, None)
                 self._to_replay |= {other.key: other for other in others}
                 return make_config(run, launch)
@@ -254,8 +255,8 @@ class PlanSearcher(Searcher):
         hang = self.watchdog.release(trial_id)
         if hang:
             trial.error = f"the run hung: {hang}"
-        if error:
-            self._release_workers(trial_id)
+        if trial.resources.workers > 1:
+            self._placement_groups.end_trial(trial_id)
         if error and (hang or may_have_timed_out):
             self._blame_all_nodes(trial_id, trial)
         if error and (hang or may_have_timed_out or "NCCL" in trial.error):
@@ -387,12 +388,6 @@ class PlanSearcher(Searcher):
     def _to_percent(self, run: PlannedRun, step: int) -> int:
         total = run.spec.training_spec(self._queue.plan.specs).updates
         return int(100 * step / total) if total else 0
-
-    def _release_workers(self, trial_id: str) -> None:
-        """Free the CPUs and GPUs of Ray Train; without a dashboard, Ray keeps them after its controller has died."""
-        with suppress(OSError, ValueError):  # the run has one worker, or its workers have not started
-            group_id = bytes.fromhex(json.loads(self._setup.placement_file(trial_id).read_bytes())["group"])
-            remove_placement_group(PlacementGroup(ray.PlacementGroupID(group_id)))
 
     def stop_poor_trials(self, rivals: str) -> None:
         """Ask the runs that ASHA rejects in a group of trials to stop permanently."""

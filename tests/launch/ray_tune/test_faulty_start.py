@@ -31,6 +31,7 @@ from harness.launch import ray_cluster
 from harness.launch.ray_tune import sweep
 from harness.launch.ray_tune.searcher import PlanSearcher
 
+pytestmark = pytest.mark.usefixtures("without_placement_groups")
 H100 = SimpleNamespace(name="NVIDIA H100 80GB HBM3", total_memory=85e9)
 ERROR_802 = (  # torch's words
     "Unexpected error from cudaGetDeviceCount(). Did you run some cuda functions before calling NumCudaDevices() "

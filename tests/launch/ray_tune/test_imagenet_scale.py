@@ -26,6 +26,7 @@ pytest.importorskip("ray.tune")
 from harness.launch import ray_cluster
 from harness.launch.ray_tune import nccl_check, searcher
 
+pytestmark = pytest.mark.usefixtures("without_placement_groups")
 MINUTE = 1 / 60  # all times are in hours
 CHECKPOINT_INTERVAL = MINUTE  # the first step is saved too, because it compiles for longer
 AT_ONCE = MINUTE / 100_000  # before the first step
@@ -266,7 +267,6 @@ def test_table_5b_on_a_cluster_with_faults(case: Case, tmp_path: Path, monkeypat
     monkeypatch.setattr(searcher, "list_nodes", lambda: dict.fromkeys(cluster.node_ids, NODE))
     monkeypatch.setattr(searcher, "name_hosts", ", ".join)
     monkeypatch.setattr(ray_cluster, "name_hosts", ", ".join)
-    monkeypatch.setattr(searcher, "remove_placement_group", lambda _: None)
     monkeypatch.setattr(searcher, "NODE_POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr(cluster.searcher.watchdog, "may_have_timed_out", lambda _: isinstance(case.fault, Hang))
     monkeypatch.setattr(nccl_check, "try_groups", cluster.try_groups)

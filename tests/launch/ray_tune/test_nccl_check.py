@@ -26,6 +26,7 @@ from harness.launch import ray_cluster
 from harness.launch.ray_tune import nccl_check, searcher, watchdog
 from harness.launch.ray_tune.node_health import NodeHealth
 
+pytestmark = pytest.mark.usefixtures("without_placement_groups")
 TEST_START_S = 60.0  # assumed for the processes of one round of the test to import torch and check their GPUs
 
 
@@ -57,7 +58,6 @@ class HangingCluster:
         offered = {"CPU": 12.0 * self.per_node, "GPU": float(self.per_node)}
         listed = [{"NodeID": n, "NodeManagerHostname": n, "Alive": True, "Resources": offered} for n in self.nodes]
         patch.setattr(ray_cluster.ray, "nodes", lambda: listed)
-        patch.setattr(searcher, "remove_placement_group", lambda _: None)
         patch.setattr(nccl_check, "try_groups", self._try_groups)
         patch.setenv("HARNESS_REQUEUE_FILE", str(folder / "requeue"))
         patch.setenv("SLURM_NNODES", str(count))

@@ -32,6 +32,7 @@ from harness.launch import ray_cluster
 from harness.launch.ray_tune import searcher
 from harness.launch.ray_tune.node_health import RETRIES
 
+pytestmark = pytest.mark.usefixtures("without_placement_groups")
 Planning = Callable[..., Plan]
 NODE = {"CPU": 8.0, "GPU": 8.0}
 

@@ -33,6 +33,7 @@ pytest.importorskip("ray.tune")
 from harness.launch.ray_tune import compile_checks, trial
 from harness.launch.ray_tune.searcher import PlanSearcher
 
+pytestmark = pytest.mark.usefixtures("without_placement_groups")
 Joining = Callable[[Plan], RunQueue]
 START_HOURS = 5 / 60  # for a job to start Ray and to plan
 
