@@ -157,7 +157,9 @@ def train_with_workers(
         run_config=ray.train.RunConfig(
             name=f"{config['name']}_{name}",
             storage_path=str(setup.folder),  # can be temporary, because checkpoints go to the run's folder
-            failure_config=ray.train.FailureConfig(max_failures=0, controller_failure_limit=0),
+            failure_config=ray.train.FailureConfig(
+                max_failures=0, controller_failure_limit=0, max_preemption_failures=0
+            ),
         ),
     )
     try:
