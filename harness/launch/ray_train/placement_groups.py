@@ -23,12 +23,15 @@ class PlacementGroups:
         self._older_groups[trial_id] = list_groups()
 
     def end_trial(self, trial_id: str) -> None:
-        """Remove all abandoned groups; one that may belong to a starting trial stays until a later call."""
         del self._older_groups[trial_id]
+        self.remove_abandoned()
+
+    def remove_abandoned(self) -> None:
+        """Remove the groups of ended trials; one that may belong to a starting trial stays until a later call."""
         abandoned = list_groups()
-        for other, older_groups in self._older_groups.items():
+        for trial_id, older_groups in self._older_groups.items():
             try:
-                abandoned.discard(json.loads(self._setup.placement_file(other).read_bytes())["group"])
+                abandoned.discard(json.loads(self._setup.placement_file(trial_id).read_bytes())["group"])
             except OSError:  # its workers have not started
                 abandoned &= older_groups
         for group in abandoned:

@@ -240,6 +240,8 @@ class PlanSearcher(Searcher):
         if trial_id == self._replay_id:
             return
         trial = self._trials[trial_id]
+        if trial.resources.workers > 1 and trial.state == "waiting" and result["state"] == "running":
+            self._placement_groups.remove_abandoned()  # this trial's own group is known now
         trial.state = result["state"]
         trial.error = result.get("error") or PROCESS_DIED
         trial.nodes = result.get("nodes", trial.nodes)

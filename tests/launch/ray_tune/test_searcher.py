@@ -29,6 +29,7 @@ pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
 from harness.launch import ray_cluster
+from harness.launch.ray_train import placement_groups
 from harness.launch.ray_tune import searcher
 from harness.launch.ray_tune.node_health import RETRIES
 
@@ -295,6 +296,21 @@ def test_a_failure_shows_its_node_its_log_and_the_last_output(
         assert mentions("\n".join(trials.said), "host-a", log, "invalid pointer")
     assert mentions(trials.queue.errors[trials.keys[0]], "host-a", "Aborted")
     assert log.read_text().count("invalid pointer") == RETRIES + 1
+
+
+def test_the_gpus_of_a_dead_trial_are_freed_once_no_starting_trial_can_own_them(
+    hand_out: Callable[..., Handout], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trials = hand_out(8, 8)
+    assert trials.start() == [0, 1]
+    dead, starting = "aa" * 18, "bb" * 18
+    groups = {dead, starting}
+    monkeypatch.setattr(placement_groups, "list_groups", groups.copy)
+    monkeypatch.setattr(placement_groups, "remove_placement_group", lambda group: groups.remove(group.id.hex()))
+    trials.end(0, "failed", error=True)
+    trials.setup.placement_file(trials.trial(1).trial_id).write_text(json.dumps({"group": starting}))
+    trials.report(1, "running")
+    assert groups == {starting}
 
 
 def test_the_node_of_rank_0_is_not_blamed_alone_for_a_kill_by_the_watchdog(
