@@ -33,7 +33,7 @@ from harness.tracking.records import RunsFolder, read_spec
 from tests.support.messages import raises_naming
 from tests.wiring.small_runs import SmallRuns, describe_byol
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("without_placement_groups")]
 # With 256 images, a ResNet-50 fits on the large GPU, and on the small one only with activation checkpointing.
 IMAGES_PER_GPU = 256
 SMALL_GPU_GB, LARGE_GPU_GB = 24, 80
