@@ -130,6 +130,12 @@ def find_actors(cluster: LocalCluster, name: str) -> list[psutil.Process]:
     return [one for one in processes if name in " ".join(one.info["cmdline"] or ())]
 
 
+def kill_controller(cluster: LocalCluster) -> None:
+    """Kill Ray Train's controller, if the cluster executes one run with several workers."""
+    (controller,) = find_actors(cluster, "TrainController")
+    controller.kill()
+
+
 def move_leases_to_other_host(checkout: Checkout, dead: set[int]) -> set[str]:
     """Change the leases of dead processes as if the processes had run on another host; return the keys of their runs.
 
@@ -298,16 +304,16 @@ def test_a_run_continues_after_the_death_of_its_controller(moment: str, tmp_path
         with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as driver:
             if moment == "starting":  # Ray Train creates this actor after the reservation, and before the workers
                 driver.until(lambda: find_actors(nodes, "SynchronizationActor"))
-            else:
-                driver.until(lambda: pids_of_young_runs(checkout))
-            (controller,) = find_actors(nodes, "TrainController")
-            controller.kill()
+                kill_controller(nodes)
+            (key,) = driver.until(lambda: pids_of_young_runs(checkout))
+            if moment == "training":
+                kill_controller(nodes)
             said, complaint = driver.communicate()
     finally:
         nodes.shutdown()
     assert driver.returncode == 0, said + complaint
-    records = finished_records(RunsFolder(checkout.home / "runs"))
-    assert "pretrain" in {record.kind for record in records.values()}
+    runs = RunsFolder(checkout.home / "runs")
+    assert key in finished_records(runs)
 
 
 @pytest.mark.soak
