@@ -228,6 +228,7 @@ class CellLabels:
 
     Attributes:
         row: the method or encoder, without the swept values: `BYOL`.
+        original: the same before the user's labels, so that a method keeps its colour under any label.
         columns: the labels in the table, `{"method": "BYOL", "objective.tau_base": 0.9}`; none for `untrained`.
         full: a name that can be understood without the table: `BYOL, τ_base 0.9`.
         custom: the name for notes and MLflow; usually the full name, but empty if the paper's table names the cell.
@@ -237,6 +238,7 @@ class CellLabels:
     """
 
     row: str = ""
+    original: str = ""
     columns: Mapping[str, SettingLabel] = field(default_factory=dict)
     full: str = ""
     custom: str = ""

@@ -51,6 +51,7 @@ class _Labeller:
     def __init__(self, experiment: Experiment, cells: Sequence[Cell], paper_names: Mapping[str, str]) -> None:
         compared = [cell for cell in cells if not cell.is_untrained_baseline]
         self._experiment = experiment
+        self._unlabelled = experiment.with_display(labels={})
         self._user_labels = experiment.display.labels
         self._paper_names = paper_names
         self._has_several_rows = len({cell.row for cell in compared}) > 1
@@ -68,6 +69,7 @@ class _Labeller:
             custom_name = custom.title if custom else ""
         return CellLabels(
             row=custom.label if custom else title_row(experiment, cell.declared),
+            original=self._paper_names.get(cell.row) or title_row(self._unlabelled, cell.declared),
             columns=columns,
             full=full_name,
             custom=custom_name,

@@ -51,7 +51,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     varied = cells[~cells["is_baseline"]]
     baselines = scored[scored["is_baseline"]]
     notes = list(layout.figure_notes)
-    settings = [axis for axis in layout.axes if axis != METHOD_COLUMN]
+    settings = _list_settings(layout)
     if not any(_select_cells_with(varied, setting)[setting].nunique(dropna=False) > 1 for setting in settings):
         if len(scored) < 2:
             return None
@@ -64,8 +64,8 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     elif len(layout.axes) <= 2:
         picture = draw_lines(layout, varied, baselines)
     else:
-        picture = draw_main_effects(layout, varied, baselines)
-        notes.append("Small points are single configurations; large points are means over the other settings.")
+        picture = draw_slices(layout, varied, baselines)
+        notes.append(_describe_slices(layout, varied))
     signs = "".join(scored["signs"])
     notes += [f"{sign} {SIGN_MEANINGS[mark]} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
     notes += _describe_unfinished(cells)
@@ -88,10 +88,21 @@ def _describe_figure(table: Table, picture: Figure, scored: pd.DataFrame) -> str
     description = f"{table.layout.figure_caption}. {facts[0].upper()}{facts[1:]}."
     has_bars = any(len(bars.get_paths()) for axes in picture.axes for bars in axes.collections)
     has_bands = any(axes.patches for axes in picture.axes)
-    if shapes := " and ".join(compress(("error bars", "bands"), (has_bars, has_bands))):
+    if shapes := " and ".join(compress(("error bars", "bands around horizontal lines"), (has_bars, has_bands))):
         shows_std = any(number.shows_std for number in table.expected_numbers)
         description += f" {shapes.capitalize()} show {describe_error_bars(shows_std)}."
     return description
+
+
+def _describe_slices(layout: TableLayout, cells: pd.DataFrame) -> str:
+    """Say at which values each method's other settings are fixed."""
+    anchors = _choose_anchors(cells)
+    values = []
+    for anchor in anchors.to_dict("records"):
+        own = {layout.axes[axis]: anchor[axis] for axis in _list_settings(layout) if axis in anchor["settings"]}
+        values.append(f"{anchor[METHOD_COLUMN]}: {describe_values(own)}")
+    chosen = "the values with the best validation score" if anchors["is_winner"].all() else "these values"
+    return f"Each panel varies one setting, and keeps the others at {chosen} ({'; '.join(values)})."
 
 
 def _describe_unfinished(cells: pd.DataFrame) -> list[str]:
@@ -100,6 +111,16 @@ def _describe_unfinished(cells: pd.DataFrame) -> list[str]:
     absent = cells[cells["y"].isna() & (cells["status"] != "stopped")]
     counted = [f"{cell['name']} ({cell['seeds']} of {cell['seeds_required']})" for cell in partial]
     return list_notes({"Only some seeds have a result": counted, "No result": list(absent["name"])})
+
+
+def _list_settings(layout: TableLayout) -> list[str]:
+    return [axis for axis in layout.axes if axis != METHOD_COLUMN]
+
+
+def _choose_anchors(cells: pd.DataFrame) -> pd.DataFrame:
+    """Return each method's winner or, while that is unknown, its first cell. The test split must choose nothing."""
+    winners_first = cells.sort_values("is_winner", ascending=False, kind="stable")
+    return winners_first.drop_duplicates("row").sort_index()
 
 
 def _select_cells_with(cells: pd.DataFrame, setting: str) -> pd.DataFrame:
@@ -116,11 +137,15 @@ def tabulate_cells(table: Table) -> pd.DataFrame:
         cell_id = str(labels["cell"])
         number = table.numbers[cell_id, layout.metrics[0]]
         method = str(labels.get(METHOD_COLUMN))
+        spec = table.cells[cell_id].spec
+        assert spec is not None, "every point has runs"
         low, high = number.error_bar or (None, None)
         facts = {
             METHOD_COLUMN: method,
             "name": method if layout.tuned_columns else names[cell_id],
-            "colour": GREY if is_before_training(cell_id) else choose_colour(method),
+            "colour": GREY if is_before_training(cell_id) else choose_colour(spec.labels.original),
+            "row": spec.row,
+            "is_winner": cell_id in layout.winners.values(),
             "is_baseline": cell_id in layout.baseline_cells,
             "y": number.ours,
             "low": low,
@@ -135,7 +160,7 @@ def tabulate_cells(table: Table) -> pd.DataFrame:
         }
         rows.append(labels | facts)
     # dtype=object preserves the values of settings; pandas would turn 4 beside None into 4.0 beside NaN.
-    types = {"y": float, "low": float, "high": float, "is_baseline": bool, "lacks_seeds": bool}
+    types = {"y": float, "low": float, "high": float, "is_baseline": bool, "is_winner": bool, "lacks_seeds": bool}
     return pd.DataFrame(rows, dtype=object).astype(types)
 
 
@@ -147,7 +172,7 @@ def draw_ranking(layout: TableLayout, cells: pd.DataFrame) -> Figure:
     axes = figure.subplots()
     for place, cell in enumerate(cells.to_dict("records")):
         axes.plot(cell["y"], place, "o", color=cell["colour"])
-        if cell["seeds"] > 1:
+        if cell["low"] < cell["high"]:
             axes.hlines(place, cell["low"], cell["high"], cell["colour"], lw=0.8)
     axes.set(xlabel=_title_scores(layout), xmargin=0.1, ylim=(len(cells) - 0.5, -0.5))
     axes.set_yticks(range(len(cells)), names)
@@ -164,7 +189,7 @@ def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame
     figure = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN)
     axes = figure.subplots()
     axes.set_ylabel(_title_scores(layout))
-    along, *others = [axis for axis in layout.axes if axis != METHOD_COLUMN]
+    along, *others = _list_settings(layout)
     series = others[0] if others else METHOD_COLUMN
     cells = cells.assign(x=_set_setting_axis(axes, layout, cells[along])).sort_values("x")
     values = _sort_values(cells[series])
@@ -179,30 +204,34 @@ def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame
             colour = shades(0.25 + 0.6 * place / max(1, len(values) - 1))
         linestyle = "-" if _are_numbers(own[along]) else ""  # there is nothing between two texts
         lines.append(_plot_cells(axes, own, label=label, color=colour, marker=marker, linestyle=linestyle))
-    add_legend(figure, [*lines, *_plot_baselines(axes, baselines)])
+    add_legend(figure, [*lines, *_plot_levels([axes], [baselines])])
     return figure
 
 
-def draw_main_effects(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
-    """Draw a panel for each setting, with the cells of the methods that have it, and their means over the others."""
-    settings = [axis for axis in layout.axes if axis != METHOD_COLUMN]
+def draw_slices(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+    """Draw a panel for each setting, in which each method keeps its other settings at the values of its winner."""
+    settings = _list_settings(layout)
     figure, panels = _make_panels(layout, len(settings))
     markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
+    anchors = _choose_anchors(cells)
     legend = {}
     for axes, setting in zip(panels, settings, strict=True):
         placed = _select_cells_with(cells, setting)
-        placed = placed.assign(x=_set_setting_axis(axes, layout, placed[setting]))
-        for method, own in placed.groupby(METHOD_COLUMN):
-            style = {"color": own["colour"].iloc[0], "marker": markers[method]}
-            # a mean of only the finished cells would favour the values whose worse cells are missing
-            means = own.groupby("x")["y"].agg(lambda scores: scores.mean(skipna=False))
-            linestyle = "-" if _are_numbers(own[setting]) else ""
-            (line,) = axes.plot(means.index, means, label=method, linestyle=linestyle, **style)
-            legend[method] = line
-            _plot_cells(axes, own.assign(low=math.nan), linestyle="", markersize=1.5, **style)
-        baseline_lines = _plot_baselines(axes, baselines)
-    add_legend(figure, [*legend.values(), *baseline_lines])
+        placed = placed.assign(x=_set_setting_axis(axes, layout, placed[setting])).sort_values("x")
+        for anchor in _select_cells_with(anchors, setting).to_dict("records"):
+            fixed = ["row", *(axis for axis in settings if axis != setting and axis in anchor["settings"])]
+            own = placed[[all(cell[axis] == anchor[axis] for axis in fixed) for cell in placed.to_dict("records")]]
+            method = anchor[METHOD_COLUMN]
+            style = {"color": anchor["colour"], "marker": markers[method], "label": method}
+            legend[method] = _plot_cells(axes, own, linestyle="-" if _are_numbers(own[setting]) else "", **style)
+    levels = [pd.concat([_select_levels(anchors, setting), baselines]) for setting in settings]
+    add_legend(figure, [*legend.values(), *_plot_levels(panels, levels)])
     return figure
+
+
+def _select_levels(anchors: pd.DataFrame, setting: str) -> pd.DataFrame:
+    """Return the scored anchors of the methods that lack a setting, and so have the same score at all its values."""
+    return anchors.drop(_select_cells_with(anchors, setting).index).dropna(subset="y")
 
 
 def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
@@ -213,7 +242,9 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
     figure, panels = _make_panels(layout, len(columns))
     higher_is_better = get_metric(layout.metrics[0]).higher_is_better
     markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
+    winners = cells[cells["is_winner"]].dropna(subset="y")
     legend = {}
+    levels = []
     for axes, column in zip(panels, columns, strict=True):
         methods = cells[METHOD_COLUMN][cells[column].notna()]  # a method need not have every setting
         trials = cells[cells[METHOD_COLUMN].isin(methods)]
@@ -232,8 +263,8 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
                 on_axis = axes.get_xaxis_transform()
                 edge = [0 if higher_is_better else 1] * len(stopped)
                 axes.plot(stopped, edge, "x", color=colour, transform=on_axis, clip_on=False, zorder=3)
-        baseline_lines = _plot_baselines(axes, baselines)
-    entries = [*legend.values(), *baseline_lines]
+        levels.append(pd.concat([winners[~winners[METHOD_COLUMN].isin(methods)], baselines]))
+    entries = [*legend.values(), *_plot_levels(panels, levels)]
     if TRIAL_COLUMN in columns:
         entries.append(Line2D([], [], color="black", linewidth=0.8, label="best so far"))
     if "stopped" in set(cells["status"]):
@@ -261,7 +292,7 @@ def _title_scores(layout: TableLayout) -> str:
 def _plot_cells(axes: Axes, cells: pd.DataFrame, **style: Any) -> Line2D:
     """Plot the scores of cells, with error bars, and the signs of collapse and divergence."""
     (line,) = axes.plot(cells["x"], cells["y"], **style)
-    spread = cells.dropna(subset="low")
+    spread = cells[cells["low"] < cells["high"]]
     axes.vlines(spread["x"], spread["low"], spread["high"], color=line.get_color(), linewidth=0.8)
     for cell in cells.dropna(subset="y").to_dict("records"):
         if cell["signs"]:
@@ -269,15 +300,18 @@ def _plot_cells(axes: Axes, cells: pd.DataFrame, **style: Any) -> Line2D:
     return line
 
 
-def _plot_baselines(axes: Axes, baselines: pd.DataFrame) -> list[Line2D]:
-    """Draw each baseline as a horizontal line, with its error bar as a band."""
-    lines = []
-    for cell, dashes in zip(baselines.to_dict("records"), cycle(BASELINE_DASHES)):
-        label = f"{cell['name']}: {cell['text']}"
-        lines.append(axes.axhline(cell["y"], label=label, color=cell["colour"], linestyle=dashes, linewidth=1))
-        if cell["low"] < cell["high"]:
-            axes.axhspan(cell["low"], cell["high"], color=cell["colour"], alpha=0.15, linewidth=0)
-    return lines
+def _plot_levels(panels: Sequence[Axes], levels: Sequence[pd.DataFrame]) -> list[Line2D]:
+    """Draw the cells for each panel as horizontal lines with error bands, and return a line for each distinct cell."""
+    cell_ids = dict.fromkeys(cell_id for cells in levels for cell_id in cells["cell"])
+    dashes = dict(zip(cell_ids, cycle(BASELINE_DASHES)))
+    lines = {}
+    for axes, cells in zip(panels, levels, strict=True):
+        for cell in cells.to_dict("records"):
+            style = {"color": cell["colour"], "linestyle": dashes[cell["cell"]], "linewidth": 1}
+            lines[cell["cell"]] = axes.axhline(cell["y"], label=f"{cell['name']}: {cell['text']}", **style)
+            if cell["low"] < cell["high"]:
+                axes.axhspan(cell["low"], cell["high"], color=cell["colour"], alpha=0.15, linewidth=0)
+    return list(lines.values())
 
 
 def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> list[float]:

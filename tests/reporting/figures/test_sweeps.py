@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
+from matplotlib.axes import Axes
 from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
+from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.config.experiment.labels import UNTRAINED_TITLE
 from harness.planning.site import read_site
@@ -37,6 +39,10 @@ def draw(drawn_figures: list[Figure]) -> Figure:
     earlier = len(drawn_figures)
     Study("mine").report()
     return drawn_figures[earlier]
+
+
+def read_lines(panel: Axes) -> list[tuple[object, list[float]]]:
+    return [(line.get_color(), list(line.get_ydata())) for line in panel.lines]
 
 
 def read_legend(figure: Figure) -> list[str]:
@@ -194,14 +200,72 @@ def test_paired_settings_share_an_axis_that_shows_them_all(write_record: Write) 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn_figures")
-def test_a_method_is_not_plotted_against_a_setting_that_it_lacks(write_record: Write) -> None:
-    declare([*SWEEP, "--method", "simclr_r50_300ep", *TAU, "--grid", "schedule.epochs=4,8"])
+def test_a_panel_slices_through_each_winner_and_shows_a_method_without_its_setting_as_a_level(
+    write_record: Write,
+) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", *TAU, "--grid", "schedule.epochs=4,8", "--seeds", "2"])
+    byol = {"tau_base0.9-epochs4": 10.0, "tau_base0.9-epochs8": 20.0, "tau_base0.99-epochs4": 40.0}
+    others = {"simclr_r50_300ep-epochs4": 50.0, "simclr_r50_300ep-epochs8": 60.0, "untrained": 5.0}
+    finish(write_record, "mine", byol | {"tau_base0.99-epochs8": 30.0} | others)
+    drawing = report_drawing()
+    of_tau, of_epochs = drawing.picture.axes
+    blue, orange = choose_colour("BYOL"), choose_colour("SimCLR")
+    assert read_lines(of_tau) == [(blue, [10.5, 40.5]), (orange, [60.5, 60.5]), (GREY, [5.5, 5.5])]
+    assert read_lines(of_epochs) == [(blue, [40.5, 30.5]), (orange, [50.5, 60.5]), (GREY, [5.5, 5.5])]
+    assert [bar[:, 1].tolist() for bar in of_tau.collections[0].get_segments()] == [[10, 11], [40, 41]]
+    assert [(band.get_y(), band.get_height()) for band in of_tau.patches] == [(60, 1), (5, 1)]
+    assert len(read_legend(drawing.picture)) == 4
+    assert mentions(drawing.notes[0], "τ_base", "SimCLR")
+    assert mentions(drawing.notes[1], 0.99, 4, 8)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_search_shows_the_best_trial_of_a_method_in_the_panel_of_a_setting_that_it_lacks(write_record: Write) -> None:
+    ranges = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=linear:0.5:0.9"]
+    declare(["search", *SWEEP[1:], "--method", "simclr_r50_300ep", *ranges, "--trials", "2"])
+    finish_all(write_record)
+    *_, of_tau = report_drawing().picture.axes
+    assert (choose_colour("SimCLR"), [53, 53]) in read_lines(of_tau)
+
+
+SHAPES = {
+    "ranking": [],
+    "one grid": TAU,
+    "two grids": [*TAU, "--grid", "schedule.epochs=4,8"],
+    "three grids": [*TAU, "--grid", "schedule.epochs=4,8", "--grid", "optimizer.base_lr=0.1,1"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+@pytest.mark.parametrize("seeds", [1, 2])
+@pytest.mark.parametrize("shape", soak_except(SHAPES, "two grids"))
+def test_a_caption_promises_only_the_bars_and_bands_that_every_point_has(
+    write_record: Write, shape: str, seeds: int
+) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", *SHAPES[shape], "--seeds", str(seeds)])
     finish_all(write_record)
     drawing = report_drawing()
-    of_tau, of_epochs = ({line.get_color() for line in panel.lines} for panel in drawing.picture.axes)
-    assert of_tau == {choose_colour("BYOL"), GREY}
-    assert of_epochs == of_tau | {choose_colour("SimCLR")}
-    assert mentions(drawing.notes[0], "τ_base", "SimCLR")
+    lines = [line for panel in drawing.picture.axes for line in panel.lines]
+    points = sum(len(line.get_xdata()) for line in lines if line.get_marker() != "None")
+    levels = sum(line.get_marker() == "None" for line in lines)
+    bars = sum(len(own.get_segments()) for panel in drawing.picture.axes for own in panel.collections)
+    bands = sum(len(panel.patches) for panel in drawing.picture.axes)
+    assert (bars, bands) == ((points, levels) if seeds > 1 else (0, 0))
+    assert ("bars" in drawing.caption, "bands" in drawing.caption.lower()) == (bars > 0, bands > 0)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_method_keeps_its_colour_under_any_label(write_record: Write) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
+    finish_all(write_record)
+    assert main(["report", "mine.best", "--label", "byol_r50_300ep=Ours", "--replace"]) == 0
+    colours = [
+        [line.get_color() for line in report_drawing(name).picture.axes[0].lines] for name in ("mine", "mine.best")
+    ]
+    assert colours[0] == colours[1]
 
 
 @pytest.mark.slow
