@@ -49,6 +49,7 @@ from harness.reporting.statistics import (
     wilson_interval,
 )
 from harness.reporting.table import Table, TableCell
+from harness.reporting.winner_warnings import list_winner_warnings
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX
@@ -103,7 +104,9 @@ def build_table(
         exported_commits=_list_exported_commits(cells.values(), results),
         tuned_on=table_spec.tuned_on,
         in_float16=any(getattr(spec, "precision", None) == "float16" for spec in table_spec.runs().values()),
+        least_bold_seeds=1 if table_spec.experiment.is_packaged else 2,  # the papers print single runs in bold
     )
+    table = replace(table, winner_warnings=tuple(list_winner_warnings(table, table_spec, results)))
     table = _add_notes(table, table_spec)
     if table_spec.experiment.display.baseline:
         table = _add_differences(table, table_spec)
@@ -255,14 +258,14 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
     if not table.exported_commits:  # for an exported file, `describe_origin` reports the change
         notes += describe_changed_code(remarks)
     notes += describe_accepted_code(remarks)
-    legend = [
-        *layout.legend,
-        *describe_methods(table_spec),
-        *describe_unapplied_settings(table_spec),
-        *_describe_small_test_sets(table),
-        *dict.fromkeys(cell.evaluation_config.note for cell in table_spec.cells if cell.evaluation_config),
-        table_spec.note,
-    ]
+    methods = [*describe_methods(table_spec), *describe_unapplied_settings(table_spec)]
+    test_sets = list(_describe_small_test_sets(table))
+    evaluations = dict.fromkeys(cell.evaluation_config.note for cell in table_spec.cells if cell.evaluation_config)
+    if table_spec.experiment.is_final_table:  # it goes into a paper, which describes its methods in the text
+        legend = [*layout.legend, *test_sets]
+        notes += [*methods, *evaluations, table_spec.note]
+    else:
+        legend = [*layout.legend, *methods, *test_sets, *evaluations, table_spec.note]
     return replace(table, layout=replace(layout, notes=tuple(filter(None, notes)), legend=tuple(filter(None, legend))))
 
 

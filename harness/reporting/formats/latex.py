@@ -54,7 +54,7 @@ def render_latex(table: Table) -> str:
     if layout.tuned_columns and not layout.wide and _estimate_width(labels, numbers) > COLUMN_WIDTH:
         kept = {name: title for name, title in layout.columns.items() if name not in layout.tuned_columns}
         labels, numbers = list_columns(replace(table, layout=replace(layout, columns=kept)))
-        notes = [*_list_tuned_values(table), *notes]
+        notes = [_describe_tuned_values(table), *notes]
     environment = "table*" if layout.wide or _estimate_width(labels, numbers) > COLUMN_WIDTH else "table"
     label = f"tab:{layout.table}-ours" if table.in_papers_shape else f"tab:{layout.table}"
 
@@ -85,13 +85,15 @@ def render_latex(table: Table) -> str:
     return restore_raw_latex("\n".join(lines) + "\n", layout.raw_latex)
 
 
-def _list_tuned_values(table: Table) -> Iterator[str]:
-    """Yield a note with the selected hyperparameters of each method in a table of winners."""
+def _describe_tuned_values(table: Table) -> str:
+    """Return one note with the selected hyperparameters of each method in a table of winners."""
     layout = table.layout
+    parts = []
     for row in table.rows:
         values = {layout.columns[name]: row[name] for name in layout.tuned_columns if row.get(name) is not None}
         if values:
-            yield f"{row[METHOD_COLUMN]}: {describe_values(values)}."
+            parts.append(f"{row[METHOD_COLUMN]}: {describe_values(values)}")
+    return f"{'; '.join(parts)}."
 
 
 def _has_group_titles(labels: Sequence[Column]) -> bool:

@@ -37,6 +37,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
     Notes on our numbers come first. Inconsistencies in the paper, which do not affect our numbers, come last.
     """
     sections = {
+        "Warnings": list(table.winner_warnings),
         "Experimental setup": [
             *_describe_setup(table),
             *_describe_replaced_settings(table),
@@ -111,6 +112,7 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
     names_by_problem["Settings differ from the paper's (see the notes)"] = name_cells(replaced)
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
+    warnings += table.winner_warnings
     warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.layout.range_warnings]
     for problem, names in names_by_problem.items():
         if len(names) > MOST_WARNED_ROWS:

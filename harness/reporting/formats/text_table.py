@@ -359,7 +359,8 @@ def _title_dataset(name: str) -> str:
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     """Return the numbers to print in bold: the best of two or more, including ties after rounding.
 
-    Our best number is bold only when the whole group has all its seeds. A difference is bold if it is significant.
+    Our best number is bold only when the whole group has all its seeds, and enough of them. A difference is bold if
+    it is significant.
     """
     best: set[tuple[str, str, Side]] = set()
     if table.shows_differences:
@@ -373,7 +374,7 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
         ours = {
             number.cell_id: number.ours for number in measured if number.ours is not None and not number.lacks_seeds
         }
-        if all(number.cell_id in ours for number in measured):
+        if all(number.cell_id in ours and number.seeds_required >= table.least_bold_seeds for number in measured):
             values = ours | published if table.in_papers_shape else ours
             best.update((cell_id, metric, "ours") for cell_id in _find_best_cells(values, metric))
     return best

@@ -1,5 +1,6 @@
 """Test the labels and baselines of a sweep in its table, figure and progress lines."""
 
+import re
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -104,17 +105,16 @@ def test_rows_keep_the_given_order(write_record: Callable[..., Record]) -> None:
 def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write_record: Callable[..., Record]) -> None:
     grids = ["--grid", "objective.beta=0,1", "--grid", "objective.temperature=0.3,0.1"]
     declare([*SWEEP, *grids, "--matrix", "--test", "all"])
-    finish(
-        write_record,
-        "mine",
-        {"beta0": 70.0, "beta1-temperature0.3": 60.0, "beta1-temperature0.1": 50.0, "untrained": 9.0},
-    )
+    scores = {"beta0": 70.0, "beta1-temperature0.3": 60.0, "beta1-temperature0.1": 50.0, "untrained": 9.0}
+    finish(write_record, "mine", scores)
     (rows, first, second), *numbers = report_rows()[1]
     assert (rows, "0.3" in first, "0.1" in second) == ("β", True, True)
     assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], [UNTRAINED_TITLE, "10.0", "10.0"]]
-    assert "**71.0**" in Path("experiments/mine/mine.md").read_text()
     frame = pd.read_csv("experiments/mine/mine.csv").query("beta == 1")
     assert frame["top1"].tolist() == [61, 51]
+    declare(["run", "mine", "--seeds", "2", "--replace"])
+    finish(write_record, "mine", scores)
+    assert re.findall(r"\*\*([\d.]+)", str(Study("mine").report())) == ["71.5", "71.5"]
 
 
 @pytest.mark.usefixtures("drawn_figures")

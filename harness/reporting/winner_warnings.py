@@ -1,0 +1,73 @@
+"""Find the results that make a table of winners unfit for a paper."""
+
+from collections.abc import Sequence
+
+from harness.config.expansion.cell import Cell
+from harness.config.expansion.table_spec import TableSpec
+from harness.config.experiment.labels import METHOD_COLUMN
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table
+from harness.specs.diagnosis import diagnose_pretraining
+from harness.specs.kinds import get_metric
+from harness.tracking.results import Results
+
+BELOW_UNTRAINED = "Scored below the untrained encoder"
+DEGRADED = "Degraded during pretraining, in which the kNN accuracy fell"
+
+
+def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) -> list[str]:
+    """Return a line for the winners that score below the untrained encoder, and one for those that have degraded."""
+    winners = _list_winners(table, table_spec)
+    untrained = [cell for cell in table_spec.cells if cell.is_untrained_baseline]
+    names = {cell.id: _name_winner(cell, table_spec) for cell in winners}
+
+    lines = []
+    if below := [names[cell.id] for cell in winners if _is_below(cell, untrained, table)]:
+        lines.append(f"{BELOW_UNTRAINED}: {'; '.join(below)}. Train longer, or try other values, before you publish.")
+    counts = [(cell, _count_degraded_seeds(cell, results)) for cell in winners if not cell.declared.is_extra_evaluation]
+    if degraded := [f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)" for cell, count in counts if count]:
+        lines.append(f"{DEGRADED}: {'; '.join(degraded)}. Try lower learning rates before you publish.")
+    return lines
+
+
+def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:
+    """Return the trained rows of NAME.best or, if an experiment has no such table, the cells that it selects."""
+    experiment = table_spec.experiment
+    cells = [cell for cell in table_spec.cells if not cell.is_untrained_baseline]
+    if experiment.is_final_table:
+        return cells
+    if experiment.has_final_table or not (experiment.varied and table.layout.hidden_cells):
+        return []
+    return [cell for cell in cells if cell.declared.main_id in table.layout.winners.values()]
+
+
+def _name_winner(cell: Cell, table_spec: TableSpec) -> str:
+    is_plain_row = table_spec.experiment.is_final_table and not cell.declared.is_extra_evaluation
+    return str(cell.labels.columns[METHOD_COLUMN]) if is_plain_row else cell.labels.full
+
+
+def _is_below(cell: Cell, untrained: Sequence[Cell], table: Table) -> bool:
+    """Return whether a cell's test score, as it is printed, is worse than the untrained encoder's."""
+    for other in untrained:
+        if other.declared.evaluation_name != cell.declared.evaluation_name:
+            continue
+        merit, untrained_merit = (_read_merit(table.numbers.get((own.id, cell.test_metric))) for own in (cell, other))
+        return merit is not None and untrained_merit is not None and merit < untrained_merit
+    return False
+
+
+def _read_merit(number: CellNumber | None) -> float | None:
+    if number is None or number.ours is None or number.lacks_seeds:
+        return None
+    metric = get_metric(number.metric)
+    return metric.merit(float(metric.format_value(number.ours)))
+
+
+def _count_degraded_seeds(cell: Cell, results: Results) -> int:
+    count = 0
+    for cell_seed in cell.seeds:
+        if cell_seed.pretraining and results.state(cell_seed.encoder_key) == "done":
+            reports = [point.metrics for point in results.curve(cell_seed.encoder_key) if not point.is_brief]
+            diagnosis = diagnose_pretraining(reports, "done")
+            count += diagnosis is not None and diagnosis.state == "degraded"
+    return count
