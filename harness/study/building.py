@@ -19,6 +19,7 @@ from harness.core.text import pluralize
 from harness.specs.datasets import dataset_facts
 from harness.study.encoders.evaluating import use_training_data
 from harness.study.inputs import Importer
+from harness.study.kept_values import warn_of_kept_values
 from harness.study.table_options import (
     drop_inherited_captions,
     mention_ambiguous_labels,
@@ -76,6 +77,7 @@ class Builder:
         if not self.only_runs:
             mention_ambiguous_labels(table_spec)
             mention_lost_options(experiment, target, saved)
+            warn_of_kept_values(table_spec, target)
         return Built(target, experiment, table_spec)
 
     def _read_namesake(self, experiment: Experiment) -> Experiment | None:

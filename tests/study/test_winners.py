@@ -1,0 +1,98 @@
+"""Check what a user's table of winners claims, what it warns of, and what a copy for another profile keeps."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.planning.site import read_site
+from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED
+from harness.study.study import Study
+from harness.tracking.records import Record
+from tests.support.messages import mentions
+from tests.support.sweeps import declare, expand_named, finish
+
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow", "drawn_figures")
+Write = Callable[..., Record]
+SWEEP = ["sweep", "byol", "simclr", "--grid", "lr=0.2,0.8", "--name", "mine"]
+FOLDER = Path("experiments/mine")
+
+
+def finish_sweep(write_record: Write, byol: float, simclr: float, untrained: float) -> None:
+    """Record results in which the first cell of each row wins with this validation score."""
+    best = {"byol": byol, "simclr": simclr, "untrained": untrained}
+    scores = {cell.id: best[cell.row] - max(0, cell.declared.trial - 1) for cell in expand_named("mine").cells}
+    finish(write_record, "mine", scores)
+
+
+def let_degrade(cell_id: str, seed: int) -> None:
+    log = read_site().store.metric_log(expand_named("mine").find_cell(cell_id).seeds[seed].encoder_key)
+    log.append(0, {"pretrain.knn_valid": 30.0})
+    log.append(9, {"pretrain.knn_valid": 20.0, "pretrain.loss": 1.0})
+
+
+def find_lines(start: str, text: str) -> list[str]:
+    return [line for line in text.splitlines() if start in line]
+
+
+def test_a_winner_below_the_untrained_encoder_or_degraded_is_named_but_not_in_latex(write_record: Write) -> None:
+    declare([*SWEEP, "--seeds", "2"])
+    finish_sweep(write_record, byol=40, simclr=60, untrained=50)
+    let_degrade("simclr-base_lr0.2", seed=1)
+    let_degrade("byol-base_lr0.8", seed=0)  # it has not won
+    printed = str(Study("mine").report())
+    for text in (printed, (FOLDER / "supporting" / "mine.best.notes.md").read_text()):
+        (below,), (degraded,) = find_lines(BELOW_UNTRAINED, text), find_lines(DEGRADED, text)
+        assert ("BYOL" in below, "SimCLR" in below) == (True, False)
+        assert ("BYOL" in degraded, "SimCLR" in degraded) == (False, True)
+        assert mentions(degraded, 1, 2)
+    assert not re.search(f"{BELOW_UNTRAINED}|{DEGRADED}", (FOLDER / "mine.best.tex").read_text())
+
+
+def test_sound_winners_get_no_warning(write_record: Write) -> None:
+    declare(SWEEP)
+    finish_sweep(write_record, byol=50, simclr=60, untrained=50)
+    assert Study("mine").report().warnings == []
+
+
+def test_the_winner_of_a_single_method_is_checked_too(write_record: Write) -> None:
+    declare([word for word in SWEEP if word != "simclr"])
+    finish_sweep(write_record, byol=40, simclr=0, untrained=50)
+    (warning,) = Study("mine").report().warnings
+    assert mentions(warning, BELOW_UNTRAINED, 0.2)
+
+
+@pytest.mark.parametrize(("seeds", "bold"), [(1, []), (2, ["61.5"])])
+def test_bold_needs_two_seeds(write_record: Write, seeds: int, bold: list[str]) -> None:
+    declare([*SWEEP, "--seeds", str(seeds)])
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    Study("mine").report()
+    assert re.findall(r"\\textbf\{([\d.]+)", (FOLDER / "mine.best.tex").read_text()) == bold
+
+
+def test_a_table_of_winners_leaves_the_setup_to_its_notes_file(write_record: Write) -> None:
+    declare([*SWEEP, "--grid", "tau=0.9,0.99", "--seeds", "3", "--baseline", "simclr"])
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    tables = Study("mine").report().tables
+    setup = [line for line in tables["mine"].layout.legend if "projector" in line]
+    assert setup
+    assert set(setup) <= set(tables["mine.best"].layout.notes) - set(tables["mine.best"].layout.legend)
+    assert (FOLDER / "mine.best.tex").read_text().count(r"\item") <= 3
+
+
+def plan_copy(capsys: pytest.CaptureFixture[str], *options: str) -> str:
+    """Return the line about kept values that the plan for a copy of `mine` prints; empty if there is none."""
+    capsys.readouterr()
+    main(["plan", "mine", "--name", "big", *options])
+    return "".join(find_lines("(profile:", capsys.readouterr().err))
+
+
+def test_a_copy_for_another_profile_names_the_pilots_values(capsys: pytest.CaptureFixture[str]) -> None:
+    declare([*SWEEP, "--set", "epochs=8", "--set", "temperature=0.3", "--data", "digits"])
+    kept = plan_copy(capsys, "--profile", "cifar10")
+    assert mentions(kept, "digits", "cifar10", "epochs=8", 150, "lr=0.2,0.8", 2)
+    assert "temperature" not in kept, "no profile chooses it"
+    assert "epochs" not in plan_copy(capsys, "--profile", "cifar10", "--set", "epochs=20"), "the user has just chosen"
+    assert plan_copy(capsys, "--seeds", "2") == ""
