@@ -2,7 +2,6 @@
 
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
@@ -176,13 +175,13 @@ def _choose_metrics(plan: Plan) -> dict[str, str]:
 class RemainingTime:
     """Estimates the remaining time from the observed rate of progress.
 
-    The rate is measured over the second half of the time since the first progress, to exclude start-up costs.
+    The rate is measured over all the time since the first progress. A shorter window would at times contain only one
+    kind of run, whose planned cost may be far off.
     """
 
     def __init__(self, hours_before: float) -> None:
         self._hours_before = hours_before
         self._first: tuple[float, float] | None = None  # the elapsed seconds and the work at the first progress
-        self._recent: deque[tuple[float, float]] = deque()
 
     def predict_s(self, hours_done: float, hours_left: float, elapsed_s: float) -> float | None:
         """Record the progress in planned device-hours, and return the remaining seconds if they are known."""
@@ -191,16 +190,12 @@ class RemainingTime:
                 return None
             self._first = elapsed_s, hours_done
         first_s, first_hours = self._first
-        self._recent.append((elapsed_s, hours_done))
-        while len(self._recent) > 2 and self._recent[1][0] <= (first_s + elapsed_s) / 2:
-            self._recent.popleft()
         watched_hours = hours_done - first_hours
         has_seen_much = watched_hours >= MIN_FRACTION * (watched_hours + hours_left)
         needed_s = MIN_WATCHED_S if has_seen_much else LONG_WATCHED_S
-        since_s, hours_then = self._recent[0]
-        if elapsed_s - first_s < needed_s or hours_done <= hours_then:
+        if elapsed_s - first_s < needed_s or watched_hours <= 0:
             return None
-        return hours_left * (elapsed_s - since_s) / (hours_done - hours_then)
+        return hours_left * (elapsed_s - first_s) / watched_hours
 
 
 def _describe_training(run_status: RunStatus) -> tuple[str, str]:

@@ -103,6 +103,16 @@ def test_the_remaining_time_of_all_runs_is_true_as_soon_as_it_is_shown(
     assert etas == pytest.approx({now: end_s - now for now in etas}, rel=0.01)
 
 
+def test_runs_that_were_planned_as_free_do_not_multiply_the_remaining_time() -> None:
+    """In each of three seeds, the planned work takes 100 s, and the evaluations take another 200 s."""
+    remaining = RemainingTime(0.0)
+    for now in range(1, 900):
+        seed, second = divmod(now, 300)
+        done = seed + min(second, 100) / 100 + now * 1e-6
+        eta_s = remaining.predict_s(done, 3.001 - done, now)
+        assert eta_s is None or eta_s < 900 - now + 10
+
+
 def test_diverged_and_stopped_runs_count_as_finished() -> None:
     text = count_runs(["done", "diverged", "stopped", "failed", "missing"])
     assert sorted(re.findall(r"\d+", text)) == ["1", "3", "5"], "1 has failed, and 3 of 5 are finished"
