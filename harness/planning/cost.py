@@ -45,6 +45,10 @@ RESNET50_HOST_S = 0.0432
 # ASSUMED: kernel launch time per step; bench/step_cost.py counts 1,216 launches, at 4 microseconds each.
 LAUNCH_S = 0.005
 CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a linear probe on cached features
+# The seconds in which a run builds its networks, opens its data and saves its results, however short it is.
+CPU_SETUP_S = 1.0  # MEASURED: the shortest linear probe in docs/results/laptop.json.gz takes 1.4 s with its steps
+GPU_SETUP_S = 5.0  # ASSUMED: a GPU also tests itself, and tries cuDNN's algorithms
+FIT_S = 0.07  # MEASURED: a logistic regression of 10 classes on 1,080 images with 64 features, on an AMD EPYC
 # A run may be this many times slower than assumed. The lowest published speed of an H100 is half of the assumed
 # speed, and a 2.0 GHz Xeon took 1.4 to 2 times as long as the assumed CPU core.
 UNMEASURED_SLOWDOWN = 2
@@ -112,7 +116,8 @@ class RunCost:
 
     On a GPU without a measured speed, a run takes the largest of `compute_hours` (the GPU), `loader_hours` (the cores
     that decode its images) and `host_hours` (the process that launches kernels). A measured speed includes all three;
-    then only `host_hours` is given, because it limits what more GPUs can gain.
+    then only `host_hours` is given, because it limits what more GPUs can gain. `device_hours` also includes the
+    `fixed_hours`, which neither a shorter run nor more devices reduce.
     """
 
     shape: WorkloadShape
@@ -123,6 +128,7 @@ class RunCost:
     compute_hours: float = 0.0
     loader_hours: float = 0.0
     host_hours: float = 0.0
+    fixed_hours: float = 0.0
 
     @property
     def disk_bytes(self) -> int:
@@ -136,8 +142,18 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
     For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
     candidates again, `others` must also contain the specs of all candidates.
     """
+    work = spec.workload(read_network_costs(), others)
+    cost = _estimate_steps(spec, work, others, speeds)
+    if work.shape in speeds.measured:  # it was measured on whole runs
+        return cost
+    setup_s = CPU_SETUP_S if speeds.machine.memory_gb is None else GPU_SETUP_S
+    fixed_hours = (setup_s + work.fits * FIT_S) / 3600
+    return replace(cost, device_hours=cost.device_hours + fixed_hours, fixed_hours=fixed_hours)
+
+
+def _estimate_steps(spec: RunSpec, work: Workload, others: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
+    """Return the part of a run's cost that grows with its length."""
     networks = read_network_costs()
-    work = spec.workload(networks, others)
     speed = speeds.speed(work.shape)
     hours = work.flops / (speed.tflops * 1e12 * 3600)
     cost = RunCost(work.shape, work.flops, hours, work.temporary_bytes, work.kept_bytes)

@@ -126,10 +126,10 @@ def predict_run_hours(run: PlannedRun, resources: Resources) -> float:
     if workers == 1:
         return cost.device_hours * slowdown
     # measured speeds and CPU speeds are not broken down into compute and loader time
-    busy_hours = max(cost.compute_hours, cost.loader_hours) or cost.device_hours
+    busy_hours = max(cost.compute_hours, cost.loader_hours) or cost.device_hours - cost.fixed_hours
     images = (run.spec.global_batch_size or math.inf) / workers
     host_hours = cost.host_hours / min(workers, count_passes(run.spec))
-    return max(busy_hours / workers * slowdown * (1 + SYNC_OVERHEAD_IMAGES / images), host_hours)
+    return cost.fixed_hours + max(busy_hours / workers * slowdown * (1 + SYNC_OVERHEAD_IMAGES / images), host_hours)
 
 
 def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:

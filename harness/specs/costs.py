@@ -56,12 +56,14 @@ class Workload:
     temporary_bytes: the size of the files that are deleted when the run has ended, such as checkpoints.
     kept_bytes: the size of the files that remain, such as the trained encoder. The network of a candidate remains only
         until the best candidate has been chosen, and image features until `harness clean` deletes them.
+    fits: the number of regressions that scikit-learn solves; each takes some time, however few the images are.
     """
 
     shape: WorkloadShape
     flops: float
     temporary_bytes: int
     kept_bytes: int = 0
+    fits: int = 0
 
 
 class NetworkCost(NamedTuple):

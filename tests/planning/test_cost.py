@@ -27,6 +27,9 @@ from harness.models.heads import Classifier
 from harness.models.resnet import ResNet
 from harness.planning.cost import (
     CACHED_UPDATE_S,
+    CPU_SETUP_S,
+    FIT_S,
+    GPU_SETUP_S,
     MachineSpeeds,
     Speed,
     device_seconds,
@@ -136,7 +139,7 @@ def test_a_probe_without_augmentations_costs_one_forward_pass_for_each_image() -
     cost = estimate_cost(spec, others, SCALE)
     assert cost.flops == pytest.approx(1097 * (forward + spec.epochs * 3 * heads) + 700 * (forward + heads), rel=1e-12)
     assert cost.kept_bytes == 1097 * 64 * 4
-    assert cost.device_hours * 3600 == pytest.approx(cost.flops / 2e12 + spec.updates * CACHED_UPDATE_S)
+    assert cost.device_hours * 3600 == pytest.approx(CPU_SETUP_S + cost.flops / 2e12 + spec.updates * CACHED_UPDATE_S)
     assert cost.shape != estimate_cost(augmented, others, SCALE).shape, "their measured speeds must not mix"
     assert spec.shared_features is None
 
@@ -200,7 +203,16 @@ def test_label_subsets_have_the_sizes_of_simclrs_lists() -> None:
 def test_device_time_is_operations_divided_by_speed() -> None:
     """Check the device time on an example: at 2 TFLOP/s, 7.2e15 operations take an hour."""
     found = estimate_cost(pretraining("byol"), {}, SCALE)
-    assert found.device_hours == pytest.approx(found.flops / 7.2e15, rel=1e-12)
+    assert found.device_hours == pytest.approx(found.flops / 7.2e15 + CPU_SETUP_S / 3600, rel=1e-12)
+
+
+def test_even_the_shortest_run_costs_its_setup_and_its_fits() -> None:
+    (cell_seed,) = expand_table("3", "laptop", 1, "linear_byol_cifar10").cell_seeds
+    assert 3600 * estimate_cost(cell_seed.encoder, {}, H100).fixed_hours == pytest.approx(GPU_SETUP_S)
+    logistic = replace(cell_seed.evaluation, cross_validate_below=10**6)
+    cost = estimate_cost(logistic, cell_seed.specs, H100)
+    fits = 5 * logistic.strengths.count + 1
+    assert 3600 * cost.device_hours == pytest.approx(GPU_SETUP_S + fits * FIT_S, abs=0.5)
 
 
 def test_a_measured_speed_holds_only_for_its_kind_encoder_and_image_size() -> None:
@@ -209,7 +221,8 @@ def test_a_measured_speed_holds_only_for_its_kind_encoder_and_image_size() -> No
     assumed = estimate_cost(spec, {}, SCALE)
     assert assumed.shape == form
     measured = estimate_cost(spec, {}, MachineSpeeds(MACHINE, {form: Speed(4.0, 3)}))
-    assert measured == replace(assumed, device_hours=pytest.approx(assumed.device_hours / 2, rel=1e-12))
+    half = (assumed.device_hours - assumed.fixed_hours) / 2
+    assert measured == replace(assumed, device_hours=pytest.approx(half, rel=1e-12), fixed_hours=0)
     for other in (replace(form, kind="linear"), replace(form, encoder="resnet_tiny_x2"), replace(form, image_size=32)):
         assert estimate_cost(spec, {}, MachineSpeeds(MACHINE, {other: Speed(4.0, 3)})) == assumed
 
@@ -503,7 +516,8 @@ def plan_byol(capsys: pytest.CaptureFixture[str], gpu: str) -> Any:
 
 
 def predict_update_s(run: PlannedRun, gpus: int) -> float:
-    return 3600 * predict_run_hours(run, Resources(workers=gpus, cpus=1, gpu=1.0)) / run.spec.updates
+    hours = predict_run_hours(run, Resources(workers=gpus, cpus=1, gpu=1.0)) - run.cost.fixed_hours
+    return 3600 * hours / run.spec.updates
 
 
 def record_byol(runs: RunsFolder, hours: float, **environment: Any) -> None:

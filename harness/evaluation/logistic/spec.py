@@ -104,7 +104,8 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         head = encoder.features * facts.classes
         images = train + select + test
         flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * fitted * head)
-        return Workload(shape, flops, 0, PARAMETER_BYTES * images * encoder.features)
+        fits = self.strengths.count * (FOLDS if self.cross_validates else 1) + 1
+        return Workload(shape, flops, 0, PARAMETER_BYTES * images * encoder.features, fits)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory needed to compute the features or to fit the classifiers, whichever is larger.
