@@ -75,7 +75,7 @@ def test_runs_share_a_gpu_on_request(tmp_path: Path) -> None:
     """Ray only simulates the GPU: the runs compute on the CPU."""
     checkout = Checkout(tmp_path, epochs=3, pause_s=0.3)  # the pause makes a run last until the next run has started
     checkout.change("launch/ray_tune/trial.py", '"cuda:0" if resources.gpu else "cpu"', '"cpu"')
-    checkout.change("launch/ray_tune/trial.py", 'require_gpu("cuda" if device == "cpu" else device)', "pass")
+    checkout.change("launch/worker.py", 'require_gpu("cuda" if device == "cpu" else device)', "pass")
     variables = {"RAY_OVERRIDE_RESOURCES": ONE_GPU, "HARNESS_GPU_SHARE": "0.5", "HARNESS_COMPILE": "0"}
     ended = checkout.harness("run", "table5b", "--seeds", "1", **variables)
     assert ended.returncode == 0, ended.stdout + ended.stderr

@@ -20,10 +20,13 @@ from harness.launch.driver import TrialSetup
 from harness.launch.ray_cluster import connect_to_ray
 from harness.launch.ray_train.trainer import train_with_workers
 from harness.launch.slurm.submit import JOB_SCRIPT
+from harness.launch.worker import Worker
+from harness.planning.gpus import Resources
 from tests.support import CHECKOUT, python_path
 from tests.support.processes import Child
 from tests.support.programs.slurm import FakeSlurm, write_program
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
+from tests.support.trial_requests import make_request
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(900)]
 
@@ -61,19 +64,19 @@ def test_a_local_ray_listens_only_on_loopback() -> None:
 def test_a_run_on_one_node_listens_only_on_loopback(tmp_path: Path) -> None:
     """Check torch's store and gloo, which accept anyone. Rank 0 hosts the store."""
 
-    def join_a_cluster(_device: str) -> None:
-        """Give the node an address that other machines can reach, as it has in a job with several nodes."""
-        ray.util.get_node_ip_address = lambda: "0.0.0.0"
+    class ListeningWorker(Worker):
+        def check(self, device: str) -> None:
+            """Give the node an address that other machines can reach, as it has in a job with several nodes."""
+            ray.util.get_node_ip_address = lambda: "0.0.0.0"
 
-    def list_addresses(_device: str) -> dict[str, Any]:
-        sockets = psutil.Process().net_connections("inet")
-        return {"addresses": [each.laddr.ip for each in sockets if each.status == psutil.CONN_LISTEN]}
+        def run(self, device: str) -> Any:
+            sockets = psutil.Process().net_connections("inet")
+            return [each.laddr.ip for each in sockets if each.status == psutil.CONN_LISTEN]
 
     context = RunContext(runs=str(tmp_path / "runs"), data=str(tmp_path / "data"), commit="", silent_rank_s=600)
     setup = TrialSetup(context, tmp_path, versions={})
-    config = {"resources": {"workers": 2, "cpus": 0.5, "gpu": 0}, "one_node": True, "avoided_nodes": []}
-    config |= {"name": "listening", "key": "0" * 16}
-    addresses = train_with_workers(join_a_cluster, list_addresses, config, setup, "run")["addresses"]
+    request = make_request("0" * 16, Resources(workers=2, cpus=0.5, gpu=0))
+    addresses = train_with_workers(ListeningWorker(request, setup), "run")
     assert len(addresses) >= 3  # Ray, the store and gloo
     assert set(addresses) <= LOOPBACK
 

@@ -76,11 +76,11 @@ class DeclaredCluster:
         monkeypatch.setattr(ray, "remote", self._build_task)
         monkeypatch.setattr(ray, "wait", lambda answers, **_: (answers[:1], answers[1:]))
         monkeypatch.setattr(ray, "get", lambda task: task.result())
-        monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", self._note_check)
+        monkeypatch.setattr("harness.launch.worker.check_compilation", self._note_check)
         monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
         monkeypatch.setattr(ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "0"))
-        monkeypatch.setattr("harness.launch.ray_tune.trial.require_gpu", lambda _: None)
-        monkeypatch.setattr("harness.launch.ray_tune.trial.execute_run", self._note_run)
+        monkeypatch.setattr("harness.launch.worker.require_gpu", lambda _: None)
+        monkeypatch.setattr("harness.launch.worker.execute_run", self._note_run)
 
     def _build_task(self, num_gpus: int = 0, **_: object) -> Callable:
         """Return a decorator like `ray.remote`; only a task that asks for a GPU is ever executed."""
@@ -215,8 +215,8 @@ def test_a_failed_check_leaves_out_only_the_long_runs_of_its_configuration(monke
             raise ConfigError("the compiled code cannot be checked")
 
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
-    monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", fail_for_simclr)
-    monkeypatch.setattr("harness.launch.ray_tune.trial.compiler_warning", lambda _: None)
+    monkeypatch.setattr("harness.launch.worker.check_compilation", fail_for_simclr)
+    monkeypatch.setattr("harness.launch.worker.compiler_warning", lambda _: None)
     start_study(IMAGES_PER_GPU, epochs=200_000, cells=("byol", "simclr"))
     assert [run.spec.objective.predictor for run in cluster.runs if run.spec.is_pretraining] == [True]
 
@@ -241,8 +241,8 @@ def test_long_work_without_a_compiler_starts_only_if_the_user_accepts_eager_mode
     debug: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
-    monkeypatch.setattr("harness.launch.ray_tune.trial.check_compilation", check_compilation)
-    monkeypatch.setattr("harness.launch.ray_tune.trial.compiler_warning", lambda _: "no gcc")
+    monkeypatch.setattr("harness.launch.worker.check_compilation", check_compilation)
+    monkeypatch.setattr("harness.launch.worker.compiler_warning", lambda _: "no gcc")
     monkeypatch.setattr("harness.execution.compile_check.compiler_warning", lambda _: "no gcc")
     monkeypatch.setattr("harness.launch.debug.list_local_gpus", lambda: [("GPU", LARGE_GPU_GB * 10**9, True)])
     monkeypatch.setattr("harness.launch.debug.require_gpu", lambda _: None)

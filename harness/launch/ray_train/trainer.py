@@ -1,7 +1,6 @@
 """Launch a multi-worker run with Ray Train."""
 
 import os
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -26,25 +25,15 @@ from harness.launch.driver import TrialSetup, register_process
 from harness.launch.native_output import redirect_output
 from harness.launch.ray_cluster import NodeError, avoid_nodes, find_own_node
 from harness.launch.ray_train.process_group import StoreSocket, join_process_group, open_store_socket
-from harness.planning.gpus import Resources
-
-TrialMetrics = dict[str, Any]  # the metrics that a trial gives to Tune
-
-
-class RunInterruptedError(Exception):
-    """Raised if a run was asked to stop, another process holds it, or Ray has no room for it yet."""
+from harness.launch.worker import RunInterruptedError, Worker
+from harness.tracking.records import Record
 
 
 @dataclass(kw_only=True)
 class CheckedTorchConfig(ray.train.torch.TorchConfig):
-    """Makes Ray Train call `check` with each worker's device, and write the placement to the driver's folder.
+    """Makes Ray Train check each worker's device, and write the placement to the driver's folder."""
 
-    The workers' output and NCCL's flight recorder go to `run_folder`.
-    """
-
-    check: Callable[[str], None]
-    setup: TrialSetup
-    run_folder: Path
+    worker: Worker
     trial_id: str
 
     @property
@@ -58,13 +47,14 @@ class _CheckedTorchBackend(Backend):
     share_cuda_visible_devices = True  # required by NCCL
 
     def on_start(self, worker_group: Any, backend_config: Any) -> None:
-        setup, trial_id = backend_config.setup, backend_config.trial_id
-        worker_group.execute(_keep_evidence, backend_config.run_folder, trial_id)
+        worker, trial_id = backend_config.worker, backend_config.trial_id
+        setup = worker.setup
+        worker_group.execute(_keep_evidence, setup.context.runs_folder.run_folder(worker.request.key), trial_id)
         worker_group.execute(_register_rank, setup, trial_id)
         group = worker_group.execute_single(0, _find_own_group)
         nodes = worker_group.execute(find_own_node)
         write_json(setup.placement_file(trial_id), {"group": group, "nodes": nodes})
-        problems = worker_group.execute(_find_problem, backend_config.check)
+        problems = worker_group.execute(_find_problem, worker)
         for node, problem in zip(nodes, problems, strict=True):
             if problem:
                 raise NodeError(problem, [node])
@@ -91,9 +81,9 @@ def _find_own_group() -> str:
     return str(ray.util.get_current_placement_group().id.hex())
 
 
-def _find_problem(check: Callable[[str], None]) -> str | None:
+def _find_problem(worker: Worker) -> str | None:
     try:
-        check(str(ray.train.torch.get_device()))
+        worker.check(str(ray.train.torch.get_device()))
     except ConfigError as error:
         return str(error)
     return None
@@ -117,19 +107,13 @@ def _join_workers(store_socket: StoreSocket, backend: str, timeout_s: float) -> 
         torch.distributed.barrier(device_ids=[device.index])
 
 
-def train_with_workers(
-    check: Callable[[str], None],
-    execute: Callable[[str], TrialMetrics],
-    config: dict[str, Any],
-    setup: TrialSetup,
-    name: str,
-) -> TrialMetrics:
-    """Call `check` and `execute` on every worker, passing its device; return rank 0's report and the nodes used.
+def train_with_workers(worker: Worker, trial_id: str) -> Record:
+    """Call `worker.check` and `worker.run` in each of a run's processes; return the record from rank 0.
 
     Ray Train's retries are disabled, because the searcher retries all runs, whatever their number of workers.
     """
-    run_folder = setup.context.runs_folder.run_folder(config["key"])
-    resources = Resources(**config["resources"])
+    request, setup = worker.request, worker.setup
+    resources = request.resources
     per_worker: dict[str, float] = {"CPU": resources.cpus}
     if resources.gpu:
         per_worker["GPU"] = resources.gpu
@@ -137,25 +121,23 @@ def train_with_workers(
         os.environ.setdefault("RAY_TRAIN_ENABLE_STATE_TRACKING", "1")
     trainer = ray.train.torch.TorchTrainer(
         _train_worker,
-        train_loop_config={"execute": execute},
+        train_loop_config={"worker": worker},
         torch_config=CheckedTorchConfig(
             backend="nccl" if resources.gpu else "gloo",
             timeout_s=int(setup.context.silent_rank_s),
-            check=check,
-            setup=setup,
-            run_folder=run_folder,
-            trial_id=name,
+            worker=worker,
+            trial_id=trial_id,
         ),
         scaling_config=ray.train.ScalingConfig(
             num_workers=resources.workers,
             use_gpu=resources.gpu > 0,
             resources_per_worker=per_worker,
             # PACK uses any free slots, so once a run straddles two nodes, the following runs do too
-            placement_strategy="STRICT_PACK" if config["one_node"] else "PACK",
-            label_selector=avoid_nodes(config["avoided_nodes"]) or None,
+            placement_strategy="STRICT_PACK" if request.one_node else "PACK",
+            label_selector=avoid_nodes(request.avoided_nodes) or None,
         ),
         run_config=ray.train.RunConfig(
-            name=f"{config['name']}_{name}",
+            name=f"{request.name}_{trial_id}",
             storage_path=str(setup.folder),  # can be temporary, because checkpoints go to the run's folder
             failure_config=ray.train.FailureConfig(
                 max_failures=0, controller_failure_limit=0, max_preemption_failures=0
@@ -163,9 +145,9 @@ def train_with_workers(
         ),
     )
     try:
-        report: TrialMetrics = trainer.fit().return_value
+        record: Record = trainer.fit().return_value
     except ray.train.WorkerGroupError as error:
-        raise find_cause(error.worker_failures or {0: error}, setup.read_nodes(name)) from None
+        raise find_cause(error.worker_failures or {0: error}, setup.read_nodes(trial_id)) from None
     except ray.train.ControllerError as error:
         # Tune keeps one idle process and its GPU until the next trial, and the workers may be waiting for that GPU.
         if "StartupTimeout" in type(error.controller_failure).__name__:
@@ -175,13 +157,12 @@ def train_with_workers(
         cause = error.controller_failure
         if isinstance(cause, RayTaskError):  # its own first line names only the worker's function
             cause = cause.cause
-        raise NodeError(describe_error(cause), setup.read_nodes(name)) from None
-    return report | {"nodes": setup.read_nodes(name)}
+        raise NodeError(describe_error(cause), setup.read_nodes(trial_id)) from None
+    return record
 
 
-def _train_worker(config: dict[str, Any]) -> TrialMetrics:
-    report: TrialMetrics = config["execute"](str(ray.train.torch.get_device()))
-    return report
+def _train_worker(config: dict[str, Worker]) -> Record:
+    return config["worker"].run(str(ray.train.torch.get_device()))
 
 
 def find_cause(failures: dict[int, Exception], nodes: list[str]) -> Exception:

@@ -145,7 +145,7 @@ def _check_on_gpu(key: str, model: str, setup: TrialSetup, name: str) -> str | N
     redirect_output(setup.context.runs_folder.run_folder(key), name, rank=0)
     register_process(setup, name, rank=0)
     write_json(setup.placement_file(name), {"nodes": [find_own_node()]})
-    from harness.launch.ray_tune.trial import check_compiled_code  # noqa: PLC0415  # imports torch
+    from harness.launch.worker import check_compiled_code  # noqa: PLC0415  # imports torch
 
     return check_compiled_code(key, setup.context, model)
 

@@ -9,6 +9,7 @@ import secrets
 import sys
 import time
 from collections.abc import Iterable, Mapping
+from dataclasses import asdict
 from types import ModuleType
 from typing import Any, cast
 
@@ -16,6 +17,8 @@ from ray import tune
 from ray.tune.logger import JsonLoggerCallback, TBXLoggerCallback
 
 from harness.config.settings.names import EVALUATION_PREFIX
+from harness.launch.driver import TrialRequest
+from harness.planning.gpus import Resources
 from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import find_encoder_key
 from harness.specs.encoders import UntrainedEncoderSpec
@@ -42,14 +45,26 @@ def _to_name(text: str) -> str:
     return re.sub(r"[^\w.=+-]", "_", text, flags=re.ASCII)[-MAX_NAME_CHARACTERS:]
 
 
-def make_config(run: PlannedRun, launch: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a trial's config: the swept settings, the cell and the seed, and under `run` all that the trial needs."""
+def name_trial(run: PlannedRun) -> str:
+    return _to_name(f"{run.cells[0]}_seed{run.seed}_{run.kind}")
+
+
+def make_config(run: PlannedRun, request: TrialRequest | None) -> dict[str, Any]:
+    """Return a trial's config: the swept settings, the cell, the seed and the request, which a replay does not have."""
     swept = dict(run.swept)
     if run.spec.is_pretraining:  # it serves all values of the evaluation's settings
         swept = {name: value for name, value in swept.items() if not name.startswith(EVALUATION_PREFIX)}
-    name = _to_name(f"{run.cells[0]}_seed{run.seed}_{run.kind}")
-    needed = {"name": name, "key": run.key, "updates": int(run.spec.updates), **launch}
+    replay = {"name": name_trial(run), "key": run.key, "updates": int(run.spec.updates)}
+    needed = asdict(request) if request else replay | {"rivals": "", "resources": None}
     return swept | {"cell": run.cells[0], "seed": run.seed, "kind": run.kind, "run": needed}
+
+
+def read_request(config: Mapping[str, Any]) -> TrialRequest | None:
+    """Return the request that `make_config` has put in a trial's config; None for a replay."""
+    run = config["run"]
+    if run["resources"] is None:
+        return None
+    return TrialRequest(**run | {"resources": Resources(**run["resources"])})
 
 
 def report_curve(points: Iterable[MetricPoint], reported: int, updates: int) -> int:
@@ -70,10 +85,10 @@ def describe_end(record: Record) -> dict[str, Any]:
     return {"state": record.state, "error": record.error, **validation}
 
 
-def replay_run(config: Mapping[str, Any], store: RunsFolder) -> None:
+def replay_run(key: str, updates: int, store: RunsFolder) -> None:
     """Report the curve and the scores of a run that was trained together with another run, in that run's trial."""
-    report_curve(store.metric_log(config["key"]).read(), -1, config["updates"])
-    if record := store.read(config["key"]):
+    report_curve(store.metric_log(key).read(), -1, updates)
+    if record := store.read(key):
         tune.report(describe_end(record))
 
 

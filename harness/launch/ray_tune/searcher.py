@@ -10,7 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from ray.tune.schedulers import FIFOScheduler
@@ -19,7 +19,7 @@ from ray.tune.search import Searcher
 from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.paths import display_path
 from harness.core.text import Say
-from harness.launch.driver import TrialSetup
+from harness.launch.driver import TrialRequest, TrialSetup
 from harness.launch.native_output import list_relevant_lines, move_output_to_log, name_crash
 from harness.launch.progress import label_run
 from harness.launch.queue import RunQueue
@@ -34,7 +34,7 @@ from harness.launch.ray_tune.node_health import (
     SimilarFailures,
     count_retries,
 )
-from harness.launch.ray_tune.results import make_config
+from harness.launch.ray_tune.results import make_config, name_trial
 from harness.launch.ray_tune.watchdog import Watchdog
 from harness.launch.slurm.submit import request_other_node, request_requeue
 from harness.planning.gpus import Resources, describe_resources
@@ -145,7 +145,7 @@ class PlanSearcher(Searcher):
             key, run = self._to_replay.popitem()
             if self._queue.ended[key] in FINISHED_STATES:
                 self._replay_id = trial_id
-                return make_config(run, {"rivals": "", "resources": None})
+                return make_config(run, request=None)
         self.has_finished = True
         return str(Searcher.FINISHED)
 
@@ -166,20 +166,23 @@ class PlanSearcher(Searcher):
             elif group := self._queue.take(run):
                 others = group[1:]
                 avoided = self._faulty | (self._nodes.keys() - nodes.keys())
-                launch = {
-                    "rivals": run.rivals,
-                    "resources": asdict(resources),
-                    "companions": [other.key for other in others],
-                    "avoided_nodes": sorted(avoided),
-                    "one_node": self._has_own_node(resources, nodes),
-                }
+                request = TrialRequest(
+                    name=name_trial(run),
+                    key=run.key,
+                    updates=int(run.spec.updates),
+                    rivals=run.rivals,
+                    resources=resources,
+                    companions=[other.key for other in others],
+                    avoided_nodes=sorted(avoided),
+                    one_node=self._has_own_node(resources, nodes),
+                )
                 self._trials[trial_id] = _Trial(run, others, resources, self._queue.find_checkpoint(run.key), avoided)
                 self.watchdog.watch_trial(trial_id, label_run(run), group, resources)
                 if resources.workers > 1:
                     self._placement_groups.add_trial(trial_id)
                 self._to_replay.pop(run.key, None)
                 self._to_replay |= {other.key: other for other in others}
-                return make_config(run, launch)
+                return make_config(run, request)
         return None
 
     def _list_trials(self) -> list[_Trial]:

@@ -139,7 +139,7 @@ def test_a_crash_in_the_compile_check_names_its_node_cause_and_log(
             ctypes.string_at(0)
 
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        sys.modules["harness.launch.ray_tune.trial"] = SimpleNamespace(check_compiled_code=launch_kernel)
+        sys.modules["harness.launch.worker"] = SimpleNamespace(check_compiled_code=launch_kernel)
 
     key = "0123456789abcdef"
     run_context = replace(run_context, compiled_hours={key: 25.0})
@@ -167,7 +167,7 @@ def test_a_compile_check_that_hangs_ends_and_leaves_its_stack(
             while True:
                 signal.pause()
 
-        sys.modules["harness.launch.ray_tune.trial"] = SimpleNamespace(check_compiled_code=launch_kernel)
+        sys.modules["harness.launch.worker"] = SimpleNamespace(check_compiled_code=launch_kernel)
 
     def poll_once_hung(self: watchdog.Watchdog) -> None:
         if hung.exists():  # so that a slow start is never taken for the hang

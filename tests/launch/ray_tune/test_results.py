@@ -13,12 +13,15 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.launch.driver import TrialRequest
+from harness.planning.gpus import Resources
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.study.study import Study
 from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec
 from tests.support import CHECKOUT
+from tests.support.trial_requests import make_request
 from tests.support.written_runs import SHOWN_VALID, TOP1, VALID_TOP1, write_run
 
 pytest.importorskip("ray.tune")
@@ -27,7 +30,7 @@ from tensorboardX.proto.event_pb2 import Event
 from tensorboardX.proto.plugin_hparams_pb2 import HParamsPluginData
 
 from harness.launch.ray_tune import sweep, tuner
-from harness.launch.ray_tune.results import list_callbacks, name_experiment, replay_run
+from harness.launch.ray_tune.results import list_callbacks, make_config, name_experiment, read_request, replay_run
 
 TAU, DECAY = "objective.tau_base", "evaluate.weight_decay"
 TEST_SCORE = 12.34375  # exact in float32
@@ -112,6 +115,14 @@ def test_a_folder_is_named_after_the_only_experiment_with_missing_runs() -> None
 
 
 @pytest.mark.usefixtures("outside_checkout")
+def test_a_trial_gets_the_request_that_the_searcher_made() -> None:
+    run = plan_sweep().runs[0]
+    request = make_request(run.key, Resources(workers=2, cpus=3, gpu=1.0, recomputes=True))
+    assert read_request(make_config(run, request)) == request
+    assert read_request(make_config(run, request=None)) is None
+
+
+@pytest.mark.usefixtures("outside_checkout")
 def test_jobs_that_start_together_get_different_folders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.strftime", lambda _: "now")
     plan = plan_sweep()
@@ -129,15 +140,15 @@ def test_a_sweep_is_a_tune_experiment_without_test_scores_in_which_the_baseline_
     site = Site(home=tmp_path / "results", data=tmp_path, tracking_uri="")
     scores = {run.key: 100 * sum(dict(run.swept).values()) + 1 if run.swept else 999.0 for run in plan.runs}
 
-    def invent_results(config: dict[str, Any], setup: Any) -> None:
+    def invent_results(request: TrialRequest, setup: Any) -> None:
         runs = RunsFolder(Path(setup.context.runs))
-        for key in (config["key"], *config["companions"]):
+        for key in (request.key, *request.companions):
             spec = read_spec(runs, key)
             results = {"pretrain.online_top1": TEST_SCORE}
             if not spec.is_pretraining:
                 results = {VALID_TOP1: scores[key], TOP1: TEST_SCORE}
             write_run(runs, spec, updates=(0, 2, 6), results=results)
-        replay_run(config, runs)
+        replay_run(request.key, request.updates, runs)
 
     monkeypatch.setenv("PYTHONPATH", str(CHECKOUT))  # the trials import `write_run`
     monkeypatch.setattr(tuner, "_run_trial", invent_results)

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,7 +17,7 @@ from harness.core.files import write_json
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
-from harness.launch.driver import TrialSetup
+from harness.launch.driver import TrialRequest, TrialSetup
 from harness.planning.gpus import Resources
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt
@@ -25,14 +25,17 @@ from harness.tracking.code_version import current_commit
 from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
 from tests.support.messages import mentions, raises_naming
 from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
+from tests.support.trial_requests import make_request
 from tests.support.written_runs import SHOWN_VALID, TOP1, VALID_TOP1, write_run
 
 pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError
 
+from harness.launch import worker
 from harness.launch.ray_cluster import package_versions
-from harness.launch.ray_train.trainer import RunInterruptedError, find_cause
+from harness.launch.ray_train.trainer import find_cause
 from harness.launch.ray_tune import trial
+from harness.launch.worker import RunInterruptedError, Worker
 
 Reports = list[dict[str, Any]]
 
@@ -51,30 +54,28 @@ def setup(run_context: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.fixture
-def config(runs: RunsFolder, tiny_specs: tuple[PretrainSpec, LinearSpec]) -> dict[str, Any]:
-    resources = asdict(Resources(workers=1, cpus=1, gpu=0.0))
+def trial_request(runs: RunsFolder, tiny_specs: tuple[PretrainSpec, LinearSpec]) -> TrialRequest:
     key = write_spec(runs, tiny_specs[0])
-    config = {"name": "tiny", "key": key, "rivals": "", "updates": int(tiny_specs[0].updates)}
-    return config | {"resources": resources, "companions": []}
+    return make_request(key, Resources(workers=1, cpus=1, gpu=0.0), int(tiny_specs[0].updates))
 
 
 def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
-    config: dict[str, Any], setup: TrialSetup, reports: Reports, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+    trial_request: TrialRequest, setup: TrialSetup, reports: Reports, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(trial, "MIN_POLL_S", 0.001)
-    config["rivals"] = "mine:byol:0"
-    setup.stop_file(config["key"]).touch()
-    trial.run_trial(config, setup)
+    trial_request = replace(trial_request, rivals="mine:byol:0")
+    setup.stop_file(trial_request.key).touch()
+    trial.run_trial(trial_request, setup, "trial")
     assert reports[-1] == {"state": "interrupted"}
-    record = runs.read(config["key"])
+    record = runs.read(trial_request.key)
     assert (record.state, record.rivals) == ("stopped", "mine:byol:0")
 
-    setup.stop_file(config["key"]).unlink()
+    setup.stop_file(trial_request.key).unlink()
     reports.clear()
-    trial.run_trial(config, setup)
+    trial.run_trial(trial_request, setup, "trial")
     assert reports[-1]["state"] == "done"
     logged = {
-        point.step: point.metrics for point in MetricLog(runs.attempt_folder(config["key"]) / "spool.jsonl").read()
+        point.step: point.metrics for point in MetricLog(runs.attempt_folder(trial_request.key) / "spool.jsonl").read()
     }
     for metrics in logged.values():
         if "pretrain.spread" in metrics:  # Ray Tune gets the name that tables show
@@ -83,11 +84,11 @@ def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     assert [report["update"] for report in reported] == list(logged), "the whole curve, and each step once"
     assert all(report.items() >= logged[report["update"]].items() for report in reported)
     assert [report["tenths"] for report in reported if "pretrain.knn_valid" in report][-8:] == [*range(3, 11)]
-    assert runs.read(config["key"]).commit.partition("+")[0] == current_commit().partition("+")[0]
+    assert runs.read(trial_request.key).commit.partition("+")[0] == current_commit().partition("+")[0]
 
 
 def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_score_but_no_test_score(
-    config: dict[str, Any],
+    trial_request: TrialRequest,
     setup: TrialSetup,
     reports: Reports,
     runs: RunsFolder,
@@ -95,60 +96,59 @@ def test_a_run_that_ends_before_the_first_poll_reports_its_curve_and_validation_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     write_run(runs, tiny_specs[1], results={VALID_TOP1: 80.0, TOP1: 79.0})
-    monkeypatch.setattr(trial, "execute_run", lambda key, *_: runs.read(key))
-    trial.run_trial(config | {"key": write_spec(runs, tiny_specs[1])}, setup)
+    monkeypatch.setattr(worker, "execute_run", lambda key, *_: runs.read(key))
+    trial.run_trial(replace(trial_request, key=write_spec(runs, tiny_specs[1])), setup, "trial")
     assert [report["update"] for report in reports if "linear.loss" in report] == [1, 2, 3]
     assert reports[-1] == {"state": "done", "error": None, SHOWN_VALID: 80.0}
 
 
 def test_a_run_of_another_process_is_no_failure(
-    config: dict[str, Any], setup: TrialSetup, reports: Reports, hold_run: Callable[[str], Attempt]
+    trial_request: TrialRequest, setup: TrialSetup, reports: Reports, hold_run: Callable[[str], Attempt]
 ) -> None:
-    hold_run(config["key"])
-    trial.run_trial(config, setup)
+    hold_run(trial_request.key)
+    trial.run_trial(trial_request, setup, "trial")
     assert reports[-1] == {"state": "interrupted"}
 
 
 def test_a_running_trial_reports_the_node_of_each_worker(
-    config: dict[str, Any],
+    trial_request: TrialRequest,
     setup: TrialSetup,
     reports: Reports,
     hold_run: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def train(*_: object) -> dict[str, str]:
+    def train(*_: object) -> Mock:
         write_json(setup.placement_file("trial"), {"nodes": ["a", "b"]})
-        hold_run(config["key"])
-        return {"state": "done"}
+        hold_run(trial_request.key)
+        return Mock(kind="pretrain", state="done")
 
-    config["resources"]["workers"] = 2
+    trial_request = replace(trial_request, resources=replace(trial_request.resources, workers=2))
     monkeypatch.setattr(trial, "train_with_workers", train)
-    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
-    trial.run_trial(config, setup)
+    trial.run_trial(trial_request, setup, "trial")
     assert {"state": "running", "nodes": ["a", "b"]} in reports
 
 
 @pytest.mark.parametrize("line", ["breakpoint()", "import pdb; pdb.set_trace()"])
 def test_a_breakpoint_fails_without_a_retry(
-    line: str, config: dict[str, Any], setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
+    line: str, trial_request: TrialRequest, setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(trial, "execute_run", lambda *_: exec(compile(line, "mine.py", "exec")))
-    trial.run_trial(config, setup)
+    monkeypatch.setattr(worker, "execute_run", lambda *_: exec(compile(line, "mine.py", "exec")))
+    trial.run_trial(trial_request, setup, "trial")
     assert reports[-1]["state"] == "failed"
     assert re.search(r"mine\.py\D+1\b", reports[-1]["error"])
 
 
 def test_any_other_error_ends_the_process(
-    config: dict[str, Any], setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
+    trial_request: TrialRequest, setup: TrialSetup, reports: Reports, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(trial, "execute_run", Mock(side_effect=RuntimeError("CUDA error")))
+    monkeypatch.setattr(worker, "execute_run", Mock(side_effect=RuntimeError("CUDA error")))
     with pytest.raises(RuntimeError):
-        trial.run_trial(config, setup)
+        trial.run_trial(trial_request, setup, "trial")
     assert reports[-1] == {"state": "failed", "error": "RuntimeError: CUDA error"}
 
 
 def test_no_run_starts_on_a_node_that_differs_from_the_driver(
-    config: dict[str, Any], setup: TrialSetup, reports: Reports
+    trial_request: TrialRequest, setup: TrialSetup, reports: Reports
 ) -> None:
     unsuitable = {
         "0.0.1": replace(setup, versions=setup.versions | {"torch": "0.0.1"}),
@@ -157,7 +157,7 @@ def test_no_run_starts_on_a_node_that_differs_from_the_driver(
     }
     for named, there in unsuitable.items():
         with pytest.raises(ConfigError):
-            trial.run_trial(config, there)
+            trial.run_trial(trial_request, there, "trial")
         assert (reports[-2]["nodes"], reports[-1]["state"]) == (["this node"], "failed")
         assert named in reports[-1]["error"]
 
@@ -175,15 +175,19 @@ def fake_trainer(work: Callable[..., Any], train_loop_config: Any, scaling_confi
 )
 @pytest.mark.usefixtures("reports")
 def test_a_run_trains_on_the_device_that_it_was_given(
-    workers: int, gpu: float, device: str, config: dict[str, Any], setup: TrialSetup, monkeypatch: pytest.MonkeyPatch
+    workers: int,
+    gpu: float,
+    device: str,
+    trial_request: TrialRequest,
+    setup: TrialSetup,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    config |= {"resources": asdict(Resources(workers=workers, cpus=1, gpu=gpu)), "one_node": True, "avoided_nodes": []}
+    trial_request = replace(trial_request, resources=Resources(workers=workers, cpus=1, gpu=gpu))
     monkeypatch.setattr("ray.train.torch.TorchTrainer", fake_trainer)
-    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
-    monkeypatch.setattr(trial, "gc", Mock())  # collecting all garbage takes long
-    monkeypatch.setattr(trial, "require_gpu", Mock())
-    monkeypatch.setattr(trial, "execute_run", execute := Mock(return_value=Mock(kind="pretrain")))
-    trial.run_trial(config, setup)
+    monkeypatch.setattr(worker, "gc", Mock())  # collecting all garbage takes long
+    monkeypatch.setattr(worker, "require_gpu", Mock())
+    monkeypatch.setattr(worker, "execute_run", execute := Mock(return_value=Mock(kind="pretrain")))
+    trial.run_trial(trial_request, setup, "trial")
     key, context, *_ = execute.call_args.args
     assert assign_ranks(read_spec(RunsFolder(Path(context.runs)), key), context).device == torch.device(device)
 
@@ -194,7 +198,7 @@ def test_a_run_whose_gpu_is_unusable_is_refused(
 ) -> None:
     install_old_driver(tmp_path, monkeypatch)
     with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
-        trial.check_worker(Resources(workers=1, cpus=1, gpu=1.0), setup, device)
+        Worker(make_request("key", Resources(workers=1, cpus=1, gpu=1.0)), setup).check(device)
 
 
 def test_broken_connections_do_not_hide_the_cause_of_a_failure() -> None:

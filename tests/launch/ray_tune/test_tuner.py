@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -21,7 +20,7 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.lease import read_lease
 from harness.execution.run import DiskFullError
-from harness.launch.driver import TrialSetup
+from harness.launch.driver import TrialRequest, TrialSetup
 from harness.planning.gpus import Resources
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -35,6 +34,7 @@ import ray.train.torch
 
 from harness.launch.ray_train import trainer
 from harness.launch.ray_tune import node_health, sweep, trial, tuner
+from harness.launch.worker import Worker
 from tests.support.local_cluster import LocalCluster
 
 Planning = Callable[..., Plan]
@@ -87,27 +87,29 @@ def replace_training(monkeypatch: pytest.MonkeyPatch) -> None:
     The GPUs of a node with the variable BROKEN fail their check.
     """
 
-    def check_worker(*_: object) -> None:
-        if "BROKEN" in os.environ:
-            raise ConfigError("ECC error")
+    class RecordingWorker(Worker):
+        def check(self, device: str) -> None:
+            if "BROKEN" in os.environ:
+                raise ConfigError("ECC error")
 
-    def write_record(config: dict[str, Any], setup: TrialSetup, _device: str) -> dict[str, str]:
-        environment = {"pid": os.getpid(), "nodes": gather_objects(ray.get_runtime_context().get_node_id())}
-        if config["resources"]["workers"] == 1 or ray.train.get_context().get_world_rank() == 0:
+        def run(self, device: str) -> Record:
+            environment = {"pid": os.getpid(), "nodes": gather_objects(ray.get_runtime_context().get_node_id())}
             facts = {"kind": "", "spec": {}, "commit": "", "environment": environment}
-            record = Record(key=config["key"], state="running", started_unix_s=time.time(), **facts)
-            attempt = begin_attempt(RunsFolder(Path(setup.context.runs)), record.key, lambda _: record)
-            attempt.end(record.with_end("done", time.time()))
-            attempt.release()
-        return {"state": "done"}
+            record = Record(key=self.request.key, state="running", started_unix_s=time.time(), **facts)
+            ended = record.with_end("done", time.time())
+            if self.request.resources.workers == 1 or ray.train.get_context().get_world_rank() == 0:
+                attempt = begin_attempt(RunsFolder(Path(self.setup.context.runs)), record.key, lambda _: record)
+                attempt.end(ended)
+                attempt.release()
+            return ended
 
-    def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
+    def run_trial(request: TrialRequest, setup: TrialSetup) -> None:
         torch_config = trainer.CheckedTorchConfig
         with (
-            patch.multiple(trial, check_worker=check_worker, execute_on_worker=write_record),
+            patch.object(trial, "Worker", RecordingWorker),
             patch.object(trainer, "CheckedTorchConfig", lambda **given: torch_config(**given | {"backend": "gloo"})),
         ):
-            trial.run_trial(config, setup)
+            trial.run_trial(request, setup, ray.tune.get_context().get_trial_id())
 
     monkeypatch.setattr(tuner, "_run_trial", run_trial)
 
