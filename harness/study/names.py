@@ -36,7 +36,7 @@ def save_study(resolved: ResolvedStudy, say: Say, *, only_named: bool = False) -
         check_tables_writable(experiment_folder(name))
 
 
-def use_saved_files(resolved: ResolvedStudy, *, keeps_display: bool = False) -> ResolvedStudy:
+def use_saved_files(resolved: ResolvedStudy) -> ResolvedStudy:
     """Return a study with the saved forms of its experiments, which later edits to the user's files do not affect."""
     experiments = []
     for experiment in resolved.request.experiments:
@@ -45,8 +45,6 @@ def use_saved_files(resolved: ResolvedStudy, *, keeps_display: bool = False) -> 
             experiments.append(experiment)
             continue
         saved = replace(saved, snapshot_every=experiment.snapshot_every).with_origin(words=experiment.origin.words)
-        if keeps_display:
-            saved = replace(saved, display=experiment.display).with_origin(places=experiment.origin.places)
         experiments.append(saved)
     return resolved.with_experiments(experiments)
 

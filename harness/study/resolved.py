@@ -160,6 +160,14 @@ class ResolvedStudy:
         changed = replace(self, request=request, figures=expanded.figures, table_specs=expanded.table_specs)
         return changed.with_finals(self.read_results())
 
+    def with_displays(self, stated: Sequence[Experiment]) -> ResolvedStudy:
+        """Return a copy in which each experiment has the display of its counterpart in `stated`."""
+        return self.with_experiments(
+            # the places tell which texts are the user's options, and may therefore contain LaTeX
+            replace(experiment, display=other.display).with_origin(places=other.origin.places)
+            for experiment, other in zip(self.request.experiments, stated, strict=True)
+        )
+
     def with_finals(self, results: Results, *, of_sweeps: Collection[str] = ()) -> ResolvedStudy:
         """Return a copy in which each search has the final table that follows from these results, or none.
 

@@ -266,7 +266,7 @@ def execute(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Skip the training and the report; return the mock that gets the plan in place of Ray."""
     mock = Mock(return_value=[])
     monkeypatch.setattr("harness.study.stages.execute_missing", mock)
-    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Mock(lines=[], tables={}))
+    monkeypatch.setattr("harness.study.stages.report_study", lambda *_: Mock(lines=[], tables={}))
     return mock
 
 

@@ -173,6 +173,15 @@ def test_later_table_options_are_only_printed_until_they_are_saved(workspace: Wo
 
 
 @pytest.mark.slow
+def test_a_run_that_prints_another_caption_still_writes_the_saved_table(workspace: Workspace) -> None:
+    workspace.do(f"{SWEEP} --caption Saved")
+    written = read_table(workspace, "mine")
+    (workspace.home / "experiments/mine/mine.md").unlink()
+    assert "Printed" in workspace.do("run mine --caption Printed").output
+    assert read_table(workspace, "mine") == written
+
+
+@pytest.mark.slow
 def test_a_derived_experiment_inherits_the_labels_but_not_the_caption(workspace: Workspace) -> None:
     workspace.do(f"{SWEEP} --label tau=First --caption Original")
     for number, options in enumerate(["--seeds 2", "--set epochs=4", "--profile other"]):

@@ -48,7 +48,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
         return []
 
     monkeypatch.setattr("harness.study.stages.execute_missing", run)
-    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))  # figures and MLflow take seconds
+    monkeypatch.setattr("harness.study.stages.report_study", lambda *_: Report({}))  # figures and MLflow take seconds
     return found
 
 
@@ -85,7 +85,7 @@ def scorers(
         return []
 
     monkeypatch.setattr("harness.study.stages.execute_missing", run)
-    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))
+    monkeypatch.setattr("harness.study.stages.report_study", lambda *_: Report({}))
     return found
 
 

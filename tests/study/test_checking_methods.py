@@ -41,7 +41,7 @@ class Whitened(Method):
 @pytest.fixture(autouse=True)
 def _start_nothing(outside_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.stages.execute_missing", Mock(return_value=[]))
-    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))
+    monkeypatch.setattr("harness.study.stages.report_study", lambda *_: Report({}))
     monkeypatch.setattr("harness.study.smoke_test.run.ensure_datasets", lambda *_: pytest.fail("it went on"))
 
 

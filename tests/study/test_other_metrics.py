@@ -73,7 +73,7 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
         return []
 
     monkeypatch.setattr("harness.study.stages.execute_missing", run)
-    monkeypatch.setattr("harness.study.stages.report_study", lambda _: Report({}))  # figures take seconds
+    monkeypatch.setattr("harness.study.stages.report_study", lambda *_: Report({}))  # figures take seconds
     return found
 
 
