@@ -3,6 +3,8 @@
 Only the blocks of a network are compiled, not the loss or the optimizer. Runs that differ in those, in their length or
 their dataset therefore share one check (compile_check.py). So do runs that differ in the size of a batch or a head, or
 in the depth and width of one of our ResNets: their kernels do the same operations on more or fewer numbers.
+
+tests/execution/test_compiled_runs.py fails for a field of `ModelSpec` that is neither described here nor excused there.
 """
 
 import json
@@ -55,6 +57,7 @@ def describe_compiled_code(spec: RunSpec, encoder: Spec) -> dict[str, object]:
         code["hidden layers"] = max(len(spec.model.projector), len(spec.model.predictor or ())) > 1
         code["output norm"] = spec.model.output_norm
         code["projector norm"] = spec.model.projector_norm
+        code["predictor norm"] = spec.model.predictor_norm
         code["head bias"] = spec.model.head_bias
     return code
 
