@@ -8,15 +8,17 @@ from typing import Any
 
 import pytest
 
-from harness.config.experiment.definition import CellEntry, Experiment
+from harness.config.experiment.definition import ENCODER_KEYS, CellEntry, Experiment
 from harness.config.experiment.reading import saved_names
 from harness.config.experiment.writing import format_yaml
-from harness.config.find_files import EXPERIMENT_FILE
+from harness.config.find_files import EXPERIMENT_FILE, FILE_KEYS
+from harness.config.settings.names import ENCODER_SYNONYMS
 from harness.core.errors import ConfigError
 from harness.specs.datasets import assume_datasets, dataset_facts, find_dataset, original_facts
 from harness.specs.method_file import read_method
 from harness.specs.transform_file import read_transform
 from harness.study.sharing.sources import open_results
+from harness.study.sharing.unpacking import KEYS_THAT_NAME_FILES
 from harness.study.study import Study
 from harness.tracking.results_file import FORMAT_VERSION, _export_definition
 from tests.support.messages import raises_naming
@@ -155,6 +157,11 @@ def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
         *(define({"recipe": recipe}, {recipe: format_yaml({"extends": "raft"} | one)}) for one in settings),
     ):
         refuse_file(definition, "private.")
+
+
+def test_every_key_that_a_reader_opens_as_a_file_is_checked() -> None:
+    opened = {*FILE_KEYS, *ENCODER_KEYS, *ENCODER_SYNONYMS, "table"}
+    assert set(KEYS_THAT_NAME_FILES) == {key.rpartition(".")[2] for key in opened}
 
 
 def test_a_method_cannot_serve_as_a_recipe() -> None:

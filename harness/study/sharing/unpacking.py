@@ -7,28 +7,24 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.config.experiment.definition import ENCODER_KEYS, Experiment
-from harness.config.experiment.reading import (
-    read_exported,
-)
-from harness.config.find_files import (
-    EXPERIMENT_FILE,
-    FILE_KEYS,
-    IMPORT_PREFIX,
-    map_values,
-    read_experiment_file,
-)
-from harness.config.settings.names import ENCODER_SYNONYMS
+from harness.config.experiment.definition import Experiment
+from harness.config.experiment.reading import read_exported
+from harness.config.find_files import EXPERIMENT_FILE, IMPORT_PREFIX, map_values, read_experiment_file
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
-from harness.specs.datasets import (
-    CUSTOM_NAME_PATTERN,
-    DatasetFacts,
-    is_public,
-)
+from harness.specs.datasets import CUSTOM_NAME_PATTERN, DatasetFacts, is_public
 from harness.study.sharing.definitions import ANY_BYTES, DESCRIBERS, Definition
 
+# The harness may open the value of a key that ends in one of these words, so a file named there must be part of the
+# definition. tests/security/test_foreign_definitions.py compares this list with the keys that the readers open.
+KEYS_THAT_NAME_FILES = (
+    *("table", "extends", "recipe", "evaluate", "evaluation"),  # YAML files with settings
+    *("method", "methods"),  # recipes or Python files
+    *("views", "view", "augmentations"),  # YAML or Python files
+    *("encoder", "encoders", "weights", "imported"),
+    *("arch", "backbone", "model", "name"),  # synonyms of `encoder`; the last one ends `backbone.name`
+)
 # accepts files/1f0c9a7b3d5e2c44/mine.yaml; refuses ../mine.yaml, /etc/mine.yaml and any Python file
 _COPY_PATH = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|transform|ya?ml)")
 # the values that `is_file_name` would take for a YAML or Python file, and some more
@@ -62,7 +58,7 @@ def _write_files(definition: Definition, folder: Path) -> None:
             raise ValueError(f"{path} is not an allowed path")
         file = folder / path
         write_user_file(file, content.encode(ANY_BYTES), "set TMPDIR to a writable folder")
-        map_values(_read_back(file), _list_keys_that_name_files(), partial(_require_inside, definition, folder))
+        map_values(_read_back(file), KEYS_THAT_NAME_FILES, partial(_require_inside, definition, folder))
 
 
 def _read_back(file: Path) -> Any:
@@ -70,17 +66,6 @@ def _read_back(file: Path) -> Any:
     if describe := DESCRIBERS.get(file.suffix):
         return describe(file.with_suffix(".py"))  # there is no such file, so the reader uses the description beside it
     return read_experiment_file("tables", str(file)).data  # given a path, it reads a YAML file of any kind
-
-
-def _list_keys_that_name_files() -> list[str]:
-    """Return the last part of every key whose value the harness may open as a file.
-
-    >>> _list_keys_that_name_files()  # doctest: +NORMALIZE_WHITESPACE
-    ['arch', 'augmentations', 'backbone', 'encoder', 'encoders', 'evaluate', 'evaluation', 'extends', 'imported',
-     'method', 'methods', 'model', 'name', 'recipe', 'table', 'view', 'views', 'weights']
-    """
-    of_encoders = [synonym.rpartition(".")[2] for synonym in ENCODER_SYNONYMS]
-    return sorted({*FILE_KEYS, *ENCODER_KEYS, *of_encoders, "table"})
 
 
 def _require_inside(definition: Definition, folder: Path, _key: str, value: str) -> str:
