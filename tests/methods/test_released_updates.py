@@ -1,6 +1,15 @@
 """Compare whole updates with those of DeepMind's released code: 30 of BYOL, and 10 of its linear evaluation.
 
-tests/golden/byol_whole_updates.npz was computed by that code in float64, with a narrow ResNet on generated pictures.
+tests/golden/byol_whole_updates.npz was computed by that code (JAX, haiku and optax) on a CPU:
+
+- Functions: 30 calls of `ByolExperiment._update_fn`, then 10 steps of the linear evaluation on the resulting encoder.
+- Precision: float64.
+- Inputs: two fixed views of each of 69 generated images of 32 x 32 pixels, in batches of 16. The code's augmentations
+  are off, so they are no part of this comparison.
+- Network: a bottleneck ResNet with 2, 1, 1 and 1 blocks, 4 channels in its first stage, and TensorFlow's SAME padding.
+  The target network starts as a copy of the online network.
+
+The file has the views, the order of the batches, and the hyperparameters (`hyper`).
 Its weights are named `moment|haiku module|name`, such as `online10|projector/linear|w`.
 """
 
