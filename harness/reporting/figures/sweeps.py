@@ -13,6 +13,7 @@ from matplotlib.colors import LinearSegmentedColormap
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import LogLocator, MaxNLocator, NullLocator
+from matplotlib.transforms import offset_copy
 
 from harness.config.experiment.cells import is_before_training
 from harness.config.experiment.labels import METHOD_COLUMN, describe_values, is_latex
@@ -37,6 +38,7 @@ from harness.specs.kinds import get_metric
 
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
 LOG_AXIS_RATIO = 10  # an axis is logarithmic if its largest value is at least this many times its smallest one
+SHIFT_POINTS = 2.0
 MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each
 
 
@@ -203,7 +205,8 @@ def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame
             shades = LinearSegmentedColormap.from_list("shades", ["white", colour, "black"])
             colour = shades(0.25 + 0.6 * place / max(1, len(values) - 1))
         linestyle = "-" if _are_numbers(own[along]) else ""  # there is nothing between two texts
-        lines.append(_plot_cells(axes, own, label=label, color=colour, marker=marker, linestyle=linestyle))
+        style = {"label": label, "color": colour, "marker": marker, "linestyle": linestyle}
+        lines.append(_plot_cells(axes, own, place - (len(values) - 1) / 2, **style))
     add_legend(figure, [*lines, *_plot_levels([axes], [baselines])])
     return figure
 
@@ -218,12 +221,14 @@ def draw_slices(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
     for axes, setting in zip(panels, settings, strict=True):
         placed = _select_cells_with(cells, setting)
         placed = placed.assign(x=_set_setting_axis(axes, layout, placed[setting])).sort_values("x")
-        for anchor in _select_cells_with(anchors, setting).to_dict("records"):
+        sliced = _select_cells_with(anchors, setting).to_dict("records")
+        for place, anchor in enumerate(sliced):
             fixed = ["row", *(axis for axis in settings if axis != setting and axis in anchor["settings"])]
             own = placed[[all(cell[axis] == anchor[axis] for axis in fixed) for cell in placed.to_dict("records")]]
             method = anchor[METHOD_COLUMN]
-            style = {"color": anchor["colour"], "marker": markers[method], "label": method}
-            legend[method] = _plot_cells(axes, own, linestyle="-" if _are_numbers(own[setting]) else "", **style)
+            linestyle = "-" if _are_numbers(own[setting]) else ""
+            style = {"label": method, "color": anchor["colour"], "marker": markers[method], "linestyle": linestyle}
+            legend[method] = _plot_cells(axes, own, place - (len(sliced) - 1) / 2, **style)
     levels = [pd.concat([_select_levels(anchors, setting), baselines]) for setting in settings]
     add_legend(figure, [*legend.values(), *_plot_levels(panels, levels)])
     return figure
@@ -289,11 +294,18 @@ def _title_scores(layout: TableLayout) -> str:
     return fit_label(layout.metric_title(layout.metrics[0]))
 
 
-def _plot_cells(axes: Axes, cells: pd.DataFrame, **style: Any) -> Line2D:
-    """Plot the scores of cells, with error bars, and the signs of collapse and divergence."""
+def _plot_cells(axes: Axes, cells: pd.DataFrame, place: float = 0.0, **style: Any) -> Line2D:
+    """Plot the scores of cells, with error bars, and the signs of collapse and divergence.
+
+    `place` counts a panel's lines from the middle one. Each is shifted a little, so that no error bar hides another.
+    """
     (line,) = axes.plot(cells["x"], cells["y"], **style)
     spread = cells[cells["low"] < cells["high"]]
-    axes.vlines(spread["x"], spread["low"], spread["high"], color=line.get_color(), linewidth=0.8)
+    bars = axes.vlines(spread["x"], spread["low"], spread["high"], color=line.get_color(), linewidth=0.8)
+    if len(spread):
+        shifted = offset_copy(axes.transData, axes.get_figure(root=True), x=SHIFT_POINTS * place, units="points")
+        line.set_transform(shifted)
+        bars.set_transform(shifted)
     for cell in cells.dropna(subset="y").to_dict("records"):
         if cell["signs"]:
             axes.annotate(cell["signs"], (cell["x"], cell["y"]), (3, 2), textcoords="offset points", fontsize=6)
