@@ -18,7 +18,7 @@ import pytest
 
 from harness.cli import main, parse_arguments
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
-from harness.data.readers import imagenet100
+from harness.data.readers import imagenette
 from harness.data.readers.flowers import write_synthetic
 from harness.study.study import Study
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
@@ -32,6 +32,9 @@ from tools.site.catalogue import compose_catalogue
 
 DOCS = CHECKOUT / "docs"
 BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
+SHORT_RESNET18 = ["--seeds", "1", "epochs=1", "image_size=32", "batch_size=64", "precision=float32"]
+SHORT_RESNET18 += ["projector=[16,8]", "predictor=[16,8]", "evaluate.epochs=1", "evaluate.batch_size=64"]
+SHORT_RESNET18 += ["evaluate.precision=float32"]
 
 
 def split_command(command: str) -> list[str]:
@@ -91,30 +94,33 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
 
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("clone", "without_ray", "without_mlflow")
-def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Generated images take the place of the birds and of ImageNet, and the jobs end at a fake sbatch."""
+def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    """Generated images take the place of the birds and of Imagenette, on which a ResNet-18 takes only a few steps."""
     for number in range(160):
         write_file(Path(f"birds/class{number % 2}/{number}.jpg"), encode_jpeg(generate_picture(number % 2, number)))
-    imagenet100.write_synthetic(Path("raw"), shrink_dataset(monkeypatch, "imagenet100"))
-    slurm = FakeSlurm(Path("slurm").resolve())
-    monkeypatch.setenv("PATH", f"{slurm.folder}:{os.environ['PATH']}")
-    monkeypatch.setenv("HARNESS_SITE", str(CHECKOUT / "cluster" / "sites" / "slurm.yaml"))
-    monkeypatch.setenv("USER", "researcher")
-    monkeypatch.setenv("HARNESS_HOME", ".harness")
-    monkeypatch.setenv("HARNESS_DATA", ".harness/data")
     blocks = defaultdict(list)
     for language, block in BLOCK.findall((DOCS / "walkthrough.md").read_text()):
-        blocks[language].append(block.replace("/shared/raw/imagenet", "raw"))
-    (method,), (latex,) = blocks["python"], blocks["latex"]
+        blocks[language] += block.splitlines() if language == "bash" else [block]
+    (method, loading), (latex,), (cost,) = blocks["python"], blocks["latex"], blocks["text"]
+    pilot, report, prepare, plan, export = (split_command(command)[1:] for command in blocks["bash"])
     Path("power_byol.py").write_text(method)
+    assert main([word.replace("epochs=8", "epochs=2") for word in pilot]) == 0
+    assert main(report) == 0
+    assert main(plan) == 0
+    assert cost in capsys.readouterr().out
 
-    for command in blocks["bash"]:
-        words = split_command(command)[1:]
-        assert main(words) == 0
-        if "--submit" in words:
-            (slurm.folder / "queued").unlink()  # fails if sbatch was not called
-        if words[0] == "prepare":  # the next job needs the result of this one
-            assert main([word for word in words if word != "--submit"]) == 0
+    imagenette.write_synthetic(Path("raw"), shrink_dataset(monkeypatch, "imagenette"))
+    assert main([*prepare[:-1], "--source", "raw"]) == 0
+    sweep = plan[: plan.index("--dry-run")]
+    slurm = FakeSlurm(Path("slurm").resolve())
+    with monkeypatch.context() as cluster:
+        cluster.setenv("PATH", f"{slurm.folder}:{os.environ['PATH']}")
+        assert main([*sweep, *SHORT_RESNET18, "--submit", "--gpus", "1", "--time", "1:00:00"]) == 0
+        assert (slurm.folder / "queued").exists()
+    (slurm.folder / "queued").unlink()
+    assert main(["run", "big", "--cell", "power_byol*"]) == 0
+    assert main(export) == 0
+    exec(loading, {})
 
     folder = Path(".harness/experiments/mine")
     files = [(folder / f"{name}.tex").read_text() for name in re.findall(r"\\input\{(.+?)\}", latex)]
