@@ -54,7 +54,7 @@ endif
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures all plan report status doctor ui sync test test-rest test-all test-cluster soak calibrate check bench-loader
-.PHONY: bench-step bench-frozen accept accept-imagenette findings paper docs format lock try-fresh
+.PHONY: bench-step bench-frozen accept accept-imagenette accept-deepmind findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Get started
@@ -104,7 +104,12 @@ accept-imagenette: .venv/ffcv ## train BYOL and SimCLR on Imagenette, on CPUs or
 	@$(HARNESS) prepare imagenette --download
 	@$(HARNESS) run experiments/accept_imagenette/experiment.yaml --replace $(OPTIONS)
 
-# This target is meant for GPUs, and tools/setup.sh reads PROFILE to choose the build of torch.
+# These two targets are meant for GPUs, and tools/setup.sh reads PROFILE to choose the build of torch.
+accept-deepmind: export PROFILE = imagenette
+accept-deepmind: .venv/ffcv ## train BYOL on Imagenette for 1000 epochs on one GPU, and compare with DeepMind's result
+	@$(HARNESS) prepare imagenette --download
+	@$(HARNESS) run experiments/accept_deepmind.yaml --replace $(OPTIONS)
+
 accept: export PROFILE = imagenet
 accept: GIVEN += PROFILE
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result

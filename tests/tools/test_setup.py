@@ -152,6 +152,7 @@ def installed_build(folder: Path) -> str:
         ("table5b PROFILE=imagenet", "", "cuda13"),
         ("table5b PROFILE=mine.yaml", "", "cuda13"),
         ("accept", "", "cuda13"),
+        ("accept-deepmind", "", "cuda13"),
         ("accept-imagenette", "", "cpu"),
     ],
 )
