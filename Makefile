@@ -111,7 +111,6 @@ accept-deepmind: .venv/ffcv ## train BYOL on Imagenette for 1000 epochs on one G
 	@$(HARNESS) run experiments/accept_deepmind.yaml --replace $(OPTIONS)
 
 accept: export PROFILE = imagenet
-accept: GIVEN += PROFILE
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) run experiments/accept.yaml --replace $(OPTIONS)
 

@@ -1,7 +1,8 @@
 # `make accept`: train BYOL with the 40-epoch preset of DeepMind's released code, and compare with an author's top-1.
-# With the imagenet profile, these runs are shared with the cell table5b:byol of the imagenet-short profile.
+# These runs are shared with the cell table5b:byol of the imagenet-short profile.
 name: accept
-caption: BYOL with the short preset of the released code
+caption: BYOL on ImageNet with the short preset of the released code
+profile: imagenet
 recipe: byol_r50_300ep
 cells:
   - id: byol

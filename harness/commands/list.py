@@ -1,4 +1,4 @@
-"""`harness list`: describe each method, table, figure, recipe, profile and saved experiment in one line."""
+"""`harness list`: describe each method, table, figure, recipe, profile and experiment in one line."""
 
 import ast
 import shutil
@@ -9,8 +9,15 @@ from pathlib import Path
 
 from harness.config.experiment.built_in import read_table, table_ids
 from harness.config.experiment.definition import DEFAULT_RECIPE, find_recipe, is_method_file
-from harness.config.experiment.reading import find_experiment, saved_names
-from harness.config.find_files import experiment_file_names, folder_for_kind, profile_names, short_name
+from harness.config.experiment.reading import find_experiment, read_experiment, saved_names
+from harness.config.find_files import (
+    ACCEPTANCE_FILES,
+    experiment_file_names,
+    find_acceptance_file,
+    folder_for_kind,
+    profile_names,
+    short_name,
+)
 from harness.config.find_methods import list_methods
 from harness.config.settings.profile import read_profile
 from harness.core.errors import ConfigError
@@ -63,6 +70,10 @@ def describe_profiles() -> dict[str, str]:
     return {name: read_profile(name).description for name in profile_names()}
 
 
+def describe_acceptance() -> dict[str, str]:
+    return {name: read_experiment(find_acceptance_file(name)).display.caption for name in ACCEPTANCE_FILES}
+
+
 def describe_experiments() -> dict[str, str]:
     """Return the rows, the varied settings, the seeds and the profile of each saved experiment."""
     lines = {}
@@ -86,6 +97,7 @@ KINDS = {
     "figures": describe_figures,
     "recipes": describe_recipes,
     "profiles": describe_profiles,
+    "acceptance": describe_acceptance,
     "experiments": describe_experiments,
 }
 

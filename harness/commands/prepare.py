@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from harness.commands.arguments import positive_int
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.experiment.reading import saved_names
-from harness.config.find_files import PAPER_PROFILE, is_file_name
+from harness.config.find_files import ACCEPTANCE_FILES, PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
 from harness.core.text import print_line
 from harness.planning.site import check_data_writable, read_site
@@ -122,9 +122,10 @@ def _list_datasets(
     targets: Sequence[str], profile: str, download: str | None, options: PrepareOptions
 ) -> Sequence[str | None]:
     """Return the named datasets and the datasets of the named tables, or [None] if nothing was named."""
+    names = [*saved_names(), *ACCEPTANCE_FILES]
     datasets = []
     for target in targets:
-        is_experiment = _PAPERS_TARGET.match(target) or is_file_name(target) or target in saved_names()
+        is_experiment = _PAPERS_TARGET.match(target) or is_file_name(target) or target in names
         if options.images or find_dataset(target, read_site().data) or not is_experiment:
             datasets.append(target)
     if table_ids := [target for target in targets if target not in datasets]:

@@ -49,6 +49,12 @@ USUAL_EVALUATIONS = {
     "depth": "depth_nyu",
 }
 _USUAL_FILES = {"recipes": USUAL_RECIPES, "evaluations": USUAL_EVALUATIONS}
+# the files in experiments/ that check the harness against a published result, by the name that each of them states
+ACCEPTANCE_FILES = {
+    "accept-imagenette": "accept_imagenette/experiment.yaml",
+    "accept-deepmind": "accept_deepmind.yaml",
+    "accept": "accept.yaml",
+}
 DATASET_PREFIX = "dataset:"
 IMPORT_PREFIX = "imported/"
 EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
@@ -99,6 +105,10 @@ def locate_files(data: Any, folder: Path) -> Any:
 def folder_for_kind(kind: FileKind) -> Path:
     """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
     return (output_root() if kind == "imported" else definitions_root()) / "experiments" / kind
+
+
+def find_acceptance_file(name: str) -> Path:
+    return definitions_root() / "experiments" / ACCEPTANCE_FILES[name]
 
 
 def unnamed_encoders_folder() -> Path:

@@ -10,6 +10,7 @@
 | `byol_r50_300ep`, `recipe.yaml`   | an experiment that trains this recipe                             |
 | `mine.yaml`                       | the experiment in this file                                       |
 | `mine`, `mine.best`               | an exported or saved experiment; its final table                  |
+| `accept-imagenette`               | its file in experiments/, until it has been exported or saved     |
 """
 
 import os
@@ -24,7 +25,14 @@ from harness.config.experiment.definition import Experiment, is_final_name, is_m
 from harness.config.experiment.naming import complete_name
 from harness.config.experiment.options import Options, Reference, parse_options, to_plain
 from harness.config.experiment.reading import find_experiment, read_experiment, saved_names
-from harness.config.find_files import EXPERIMENT_FILE, experiment_file_names, is_file_name, read_experiment_file
+from harness.config.find_files import (
+    ACCEPTANCE_FILES,
+    EXPERIMENT_FILE,
+    experiment_file_names,
+    find_acceptance_file,
+    is_file_name,
+    read_experiment_file,
+)
 from harness.config.find_methods import find_method, list_methods
 from harness.config.site_settings import experiments_folder
 from harness.core.errors import ConfigError
@@ -165,6 +173,8 @@ def _read_experiments(word: str, custom_names: Sequence[str], source: Source | N
         if is_final_name(word):
             require_final_table(experiment)
         return [experiment]
+    if word in ACCEPTANCE_FILES:
+        return [read_experiment(find_acceptance_file(word))]
     if is_file_name(word):
         return [_read_file(word)]
     if word in experiment_file_names("recipes"):
@@ -229,6 +239,6 @@ def _match_ids(word: str, noun: str, ids: Sequence[str], custom_names: Sequence[
         return matches
     papers = [f"table{table_id}" for table_id in table_layout_ids()] + [f"figure{figure}" for figure in FIGURES]
     groups = ["all", "tables", "figures", "findings"]
-    others = [*groups, *papers, *list_methods(), *experiment_file_names("recipes"), *custom_names]
+    others = [*groups, *papers, *list_methods(), *experiment_file_names("recipes"), *ACCEPTANCE_FILES, *custom_names]
     what = noun if noun == "figure" or name[:1].isdigit() else "target"
     raise ConfigError(f"{unknown_name_message(name, ids, what, also=others)} (`harness list` describes them)")

@@ -49,7 +49,7 @@ def sbatch_log(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", ["laptop", 3, 4]),
         ("smoke-test 5b", ["laptop"]),
         ("doctor 5b --profile imagenet", ["scancel 17"]),
-        (f"run {CHECKOUT / 'experiments' / 'accept.yaml'}", ["laptop", 1]),
+        (f"run {CHECKOUT / 'experiments' / 'accept.yaml'} --profile laptop", ["laptop", 1]),
         ("prepare digits", [1797]),
     ],
 )

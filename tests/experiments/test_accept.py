@@ -1,4 +1,4 @@
-"""Test `make accept`, `make accept-imagenette`, their experiment files, and the similar example on CIFAR-10."""
+"""Test the acceptance experiments, their make targets, and the similar example on CIFAR-10."""
 
 import csv
 import subprocess
@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from harness import Study
+from harness.cli import main
 from harness.config.expansion.expand import expand_table
+from harness.config.find_files import ACCEPTANCE_FILES
 from harness.specs.optimizers import peak_learning_rate
 from harness.specs.style import ViewStyle
 from harness.tracking.records import Record, RunsFolder
@@ -86,6 +88,68 @@ def test_the_table_on_imagenette_has_the_published_numbers_and_the_untrained_enc
 
 
 @pytest.mark.usefixtures("own_checkout")
+def test_deepminds_run_keeps_the_keys_of_its_protocol(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PROFILE", "cifar10")
+    (table_spec,) = Study("accept-deepmind").resolved.table_specs
+    byol, untrained = table_spec.cell_seeds
+    assert byol.encoder_key == "2549b0c0cc035d0c"
+    assert (byol.evaluation_key, untrained.evaluation_key) == ("7d63bec129540801", "33df0baa0806c5a6")
+
+
+@pytest.mark.usefixtures("own_checkout", "without_mlflow")
+@pytest.mark.parametrize("saved_name", ["accept-deepmind", "other"])
+def test_deepminds_run_is_reported_from_an_archive_that_saved_it_under_any_name(
+    saved_name: str,
+    runs: RunsFolder,
+    write_record: Callable[..., Record],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    study = Study("accept-deepmind", name=saved_name, replace=True)
+    byol, _untrained = study.resolved.table_specs[0].cell_seeds
+    write_record(byol.pretraining, "done", results={"pretrain.online_top1": 91.4})
+    write_record(byol.evaluation, "done", results={"knn_imagenet.top1": 90.1})
+    study.report()
+    archive = str(tmp_path / "results.json")
+    assert main(["export", "results", "--out", archive]) == 0
+
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "empty"))
+    capsys.readouterr()
+    assert main(["report", "accept-deepmind", "--from", archive]) == 0
+
+    lines = capsys.readouterr().out.splitlines()
+    assert any(mentions(line, "BYOL", 90.1, 91.4, 92.3) for line in lines)
+    assert any(mentions(line, "DeepMind", 1.5) for line in lines), "the protocol's margin is shown"
+
+
+@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.parametrize("name", ACCEPTANCE_FILES)
+def test_an_acceptance_experiment_is_a_listed_target_before_it_is_saved(
+    name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["list"]) == 0
+    assert any(line.startswith(f"{name} ") for line in capsys.readouterr().out.splitlines())
+    (experiment,) = Study(name).resolved.request.experiments
+    assert experiment.name == name
+    assert main(["plan", name, "--gpu", "h100"]) == 0
+
+
+@pytest.mark.usefixtures("own_checkout", "without_mlflow")
+def test_the_name_of_an_acceptance_experiment_means_the_saved_seeds() -> None:
+    Study("accept-deepmind", seeds=3, replace=True).report()
+    (table_spec,) = Study("accept-deepmind").resolved.table_specs
+    assert table_spec.seeds == (0, 1, 2)
+
+
+@pytest.mark.parametrize("name", ACCEPTANCE_FILES)
+def test_make_runs_the_file_of_an_acceptance_experiment_instead_of_a_saved_copy(name: str) -> None:
+    printed = subprocess.check_output([*MAKE_DRY_RUN, name], cwd=CHECKOUT, text=True)
+    assert f"run experiments/{ACCEPTANCE_FILES[name]} --replace" in printed
+
+
+@pytest.mark.usefixtures("own_checkout")
 def test_the_example_on_cifar10_has_the_settings_of_its_source() -> None:
     """Check against the arguments in run_byol_cifar10.slurm of ADevillers/BYOL, whose learning rates are unscaled."""
     study = Study(CHECKOUT / "examples" / "byol_cifar10.yaml", profile="imagenet")
@@ -112,9 +176,9 @@ def test_the_example_on_cifar10_has_the_settings_of_its_source() -> None:
 @pytest.mark.parametrize(
     ("words", "options"),
     [
-        ("", "--profile imagenet"),
+        ("", ""),
         ("PROFILE=laptop", "--profile laptop"),
-        ("SEEDS=3 SUBMIT=1", "--profile imagenet --seeds 3 --submit"),
+        ("SEEDS=3 SUBMIT=1", "--seeds 3 --submit"),
     ],
 )
 def test_make_passes_on_command_line_variables_but_no_exported_profile(

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from harness import Study
 from harness.cli import parse_arguments
 from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions
@@ -102,10 +103,11 @@ def test_a_profile_is_passed_only_if_the_user_has_set_it() -> None:
     assert "--profile" not in dry_run("report", "TABLES=other", "PROFILE=").stdout
 
 
+@pytest.mark.usefixtures("own_checkout")
 def test_an_acceptance_run_has_the_papers_scale_unless_the_command_names_a_profile() -> None:
     for variables, expected in (([], "imagenet"), (["PROFILE=imagenet100"], "imagenet100")):
         words = shlex.split(dry_run("accept", *variables, PROFILE="cifar10").stdout)
-        assert parse_arguments(words[2:]).profile == expected
+        assert Study("accept", profile=parse_arguments(words[2:]).profile).resolved.profile == expected
 
 
 def test_slurm_variables_in_the_environment_are_ignored() -> None:
