@@ -84,6 +84,30 @@ def test_a_results_file_of_another_profile_is_not_reported_silently(
     assert ("--profile" in capfd.readouterr().err) != has_results
 
 
+@pytest.mark.usefixtures("own_checkout", "without_mlflow")
+def test_a_results_file_without_other_runs_suggests_no_other_settings(
+    runs: RunsFolder,
+    write_record: Callable[..., Record],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    study = Study("accept-imagenette", replace=True)
+    untrained = study.resolved.table_specs[0].cell_seeds[-1]
+    write_record(untrained.evaluation, "done", results={"knn_imagenet.top1": 33.3})
+    study.report()
+    archive = str(tmp_path / "results.json")
+    assert main(["export", "results", "--out", archive]) == 0
+    capfd.readouterr()
+
+    assert main(["report", "accept-imagenette", "--from", archive]) == 0
+
+    printed = capfd.readouterr()
+    assert "33.3" in printed.out
+    assert not printed.err
+
+
 @pytest.mark.usefixtures("without_mlflow")
 def test_changed_code_is_noted_per_cell_for_local_runs_and_in_one_line_for_a_file(
     runs: RunsFolder, write_record: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -49,6 +49,7 @@ class Source:
         name, origin: a short name for the report folder, and a sentence for the report's notes.
         definitions: the packed definitions of the custom experiments, by name.
         datasets: the dataset behind each name in these results: the original, a copy, or a custom dataset.
+        run_keys: the keys of all its runs, whatever their experiment.
 
     """
 
@@ -59,6 +60,7 @@ class Source:
         self.origin = ""
         self.definitions: dict[str, str] = {}
         self.datasets: dict[str, DatasetFacts] = {}
+        self.run_keys: set[str] = set()
 
     def prefer(self, profile: str) -> None:
         """Use the experiments with this profile where a name has several. A file has one experiment of each name."""
@@ -93,6 +95,7 @@ class FileSource(Source):
         super().__init__(address, file.name.removesuffix(".gz").removesuffix(".json"), results)
         self.origin = escape_controls(f"Our numbers come from {file.name}.")
         self.definitions = results.definitions()
+        self.run_keys = set(results.keys())
         self._find_datasets(results.list_inputs())
 
 
@@ -108,6 +111,7 @@ class MlflowSource(Source):
         mlflow = open_source(address.removesuffix(f"#{owner}"), home_folder(), owner, own.text if own else "")
         super().__init__(address, "mlflow", Results(uri=mlflow.uri))
         self._experiments = mlflow.read_experiments(print_notice)
+        self.run_keys = {key for stored in self._experiments for key in stored.copies}
         self._use_last_of_each_name(self._experiments)
 
     def prefer(self, profile: str) -> None:
