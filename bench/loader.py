@@ -6,6 +6,8 @@ Every data loader runs in a separate process, once on one core and once on all c
 loaders are measured in turn, so that other load on the machine affects all of them equally. Each result is the median
 of several rounds. The results for one core are images per CPU second, which hardly depend on other processes. The
 results for all cores are images per second of wall time.
+
+The make target installs every data loader, so the exit code is 1 if any of them cannot be measured.
 """
 
 import argparse
@@ -351,6 +353,8 @@ def main() -> int:
             "rounds": results,
         }
         arguments.json.write_text(json.dumps(content, indent=1) + "\n")
+    if failures:
+        return 1
     return int(arguments.strict and not all(goal.met() for goal in judged))
 
 
@@ -367,9 +371,9 @@ def format_report(
         f"on all cores {quiet:.0f} of {rounds * len(measured)} rounds were undisturbed; ~ marks disturbed results",
         *format_table("Decode, two crops of 224 pixels, flip: uint8", CROP_LOADERS, medians, cores),
         *format_table("Decode, both views of Table 6, normalised: float32 NCHW", FULL_VIEW_LOADERS, medians, cores),
-        *(f"not measured: {name}: {why}" for name, why in failures.items()),
         "",
         *(goal.verdict() for goal in judged),
+        *(f"{'FAIL':10}  {name} was not measured: {why}" for name, why in failures.items()),
     ]
 
 

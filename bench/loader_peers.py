@@ -337,6 +337,8 @@ def main() -> None:
     folder = Path(sys.argv[3])
     replies = os.fdopen(os.dup(1), "w", buffering=1)
     os.dup2(2, 1)  # send the output of libraries to stderr, because stdout carries the results
+    # Python's default, forkserver, pickles each dataset. That fails for lambdas, and for hundreds of tensors.
+    multiprocessing.set_start_method("fork")
     cores = len(os.sched_getaffinity(0))
     torch.set_num_threads(cores)
     files = [image["bytes"] for image in pq.read_table(sample, columns=["image"])["image"].to_pylist()]
