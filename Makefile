@@ -230,7 +230,7 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@$(HARNESS) report length --test chosen --from docs/results/cpu-evening.json.gz
 	@cp tables/built/cpu-evening-from-cpu-evening/length.svg docs/results
 	@.venv/bin/python -m tools.site.picture
-	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date makes the PDF reproducible
+	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date makes the PDF reproducible, for one version of TeX and of fontTools
 	@.venv/bin/python -m tools.site.catalogue
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site
