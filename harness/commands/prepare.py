@@ -17,7 +17,9 @@ from harness.core.text import print_line
 from harness.planning.site import check_data_writable, read_site
 from harness.specs.datasets import find_dataset
 from harness.study.datasets import table10_datasets
+from harness.study.profiles import choose_profile, list_target_profiles
 from harness.study.resolve import resolve
+from harness.study.targets import read_targets
 
 if TYPE_CHECKING:
     from harness.data.preparation.prepare_command import PrepareOptions
@@ -32,7 +34,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="DATASET|TABLE",
         help="food101, food101-500px ..., a new name for your images, or table3 for all datasets of a table",
     )
-    parser.add_argument("--profile", default=PAPER_PROFILE, help="the scale of the tables (default: %(default)s)")
+    parser.add_argument("--profile", help=f"the scale of the tables (default: the target's, or {PAPER_PROFILE})")
     files = parser.add_mutually_exclusive_group()
     files.add_argument(
         "--source", type=Path, metavar="FOLDER", help="folder with the dataset's original or parquet files"
@@ -78,7 +80,7 @@ def _title_and_file(text: str) -> tuple[str, Path]:
     return title, Path(file)
 
 
-def prepare(targets: Sequence[str], profile: str, download: str | None, **options: Any) -> int:
+def prepare(targets: Sequence[str], profile: str | None, download: str | None, **options: Any) -> int:
     """Prepare datasets, add image lists to one, or check them; if no name is given, list all datasets."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
     from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
@@ -93,7 +95,7 @@ def prepare(targets: Sequence[str], profile: str, download: str | None, **option
 
 
 def check_job(
-    _job: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
+    _job: object, words: list[str], /, targets: Sequence[str], profile: str | None, download: str | None, **options: Any
 ) -> JobCommand | None:
     """Validate the command and download the files now, because compute nodes often have no internet access."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
@@ -119,7 +121,7 @@ def check_job(
 
 
 def _list_datasets(
-    targets: Sequence[str], profile: str, download: str | None, options: PrepareOptions
+    targets: Sequence[str], profile: str | None, download: str | None, options: PrepareOptions
 ) -> Sequence[str | None]:
     """Return the named datasets and the datasets of the named tables, or [None] if nothing was named."""
     names = [*saved_names(), *ACCEPTANCE_FILES]
@@ -129,7 +131,7 @@ def _list_datasets(
         if options.images or find_dataset(target, read_site().data) or not is_experiment:
             datasets.append(target)
     if table_ids := [target for target in targets if target not in datasets]:
-        resolved = resolve(table_ids, profile=profile, only_runs=True, say=print_line)
+        resolved = resolve(table_ids, profile=profile or _find_profile(table_ids), only_runs=True, say=print_line)
         needed = []
         for table_spec in resolved.requested:
             needed += [spec.data.dataset for spec in table_spec.runs().values()]
@@ -143,3 +145,10 @@ def _list_datasets(
         problem = f"this command selects {len(datasets)} datasets ({', '.join(datasets)})"
         raise ConfigError(problem, "name one of them; only --download and --check accept several")
     return datasets if datasets else [None]
+
+
+def _find_profile(targets: Sequence[str]) -> str:
+    """Return the profile that the targets state. Otherwise, the datasets are those of the paper's scale."""
+    stated = list_target_profiles(read_targets(targets).experiments, encoders=())
+    by_target = {target: profile or PAPER_PROFILE for target, profile in stated.items()}
+    return choose_profile(by_target) if by_target else PAPER_PROFILE

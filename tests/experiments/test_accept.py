@@ -136,6 +136,12 @@ def test_an_acceptance_experiment_is_a_listed_target_before_it_is_saved(
     assert main(["plan", name, "--gpu", "h100"]) == 0
 
 
+@pytest.mark.usefixtures("own_checkout")
+def test_prepare_asks_for_the_dataset_of_the_experiments_profile(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["prepare", "accept-deepmind", "--check"]) == 1
+    assert capsys.readouterr().out.startswith("imagenette:")
+
+
 @pytest.mark.usefixtures("own_checkout", "without_mlflow")
 def test_the_name_of_an_acceptance_experiment_means_the_saved_seeds() -> None:
     Study("accept-deepmind", seeds=3, replace=True).report()
