@@ -1,7 +1,7 @@
 """Build a `Table` from a layout, the cells of a table spec, and the results of their runs."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
 from typing import Any
@@ -21,13 +21,14 @@ from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import METHOD_COLUMN, title_dataset
 from harness.reporting.baseline import compare_with_baseline, find_baseline_cell
-from harness.reporting.frame import tabulate_results
-from harness.reporting.layouts.experiment_layout import rank_rows
+from harness.reporting.frame import list_hidden_cells, tabulate_results
+from harness.reporting.layouts.experiment_layout import sort_trials
 from harness.reporting.layouts.protocol_tables import (
     IMAGE_COUNT_TABLE,
     PreparedDatasets,
     protocol_numbers,
 )
+from harness.reporting.layouts.sweep_figure import lay_out_figure
 from harness.reporting.layouts.table_layout import TableLayout, TableRow
 from harness.reporting.replacements import (
     describe_evaluation_scale,
@@ -40,6 +41,7 @@ from harness.reporting.run_remarks import (
     describe_changed_code,
     describe_mixed_versions,
 )
+from harness.reporting.selection import select_winners
 from harness.reporting.statistics import (
     INTERVAL_NAME,
     CellNumber,
@@ -50,9 +52,10 @@ from harness.reporting.statistics import (
 )
 from harness.reporting.table import Table, TableCell
 from harness.reporting.winner_warnings import list_winner_warnings
+from harness.reporting.winners import list_rival_rows
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
-from harness.specs.metrics import PRETRAIN_METRIC_PREFIX
+from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile
@@ -80,14 +83,17 @@ def build_table(
     if layout.table == IMAGE_COUNT_TABLE:
         layout = replace(layout, legend=(*layout.legend, *prepared.legend))
     if table_spec is None:
-        numbers = _place_numbers(layout, {}, profile, prepared)
+        numbers = _place_numbers(layout, {}, (), profile, prepared)
         return Table(layout, profile, {name: TableCell(id=name, numbers=own) for name, own in numbers.items()})
 
     metrics = {cell_id: layout.group_metrics(group) for cell_id, (_, group) in layout.locate_cells().items()}
     frame = tabulate_results(table_spec, results, {UNTRAINED_CELL: layout.metrics, **metrics})
-    layout = rank_rows(layout, table_spec, frame)
+    hidden_cells = list_hidden_cells(table_spec, frame)
+    selection = select_winners(layout, table_spec, frame)
+    if selection and table_spec.experiment.display.shows_trials:
+        layout = sort_trials(layout, selection.scores)
     measured = _add_scale(summarize_seeds(frame), table_spec)
-    numbers = _place_numbers(layout, measured, table_spec.profile, prepared)
+    numbers = _place_numbers(layout, measured, hidden_cells, table_spec.profile, prepared)
     if UNTRAINED_CELL not in metrics:  # a sweep has a row for it, and most of the papers' tables have a note
         numbers[UNTRAINED_CELL] = _list_untrained_scores(layout, measured)
 
@@ -99,6 +105,10 @@ def build_table(
         layout,
         "" if table_spec.ignores_profile else table_spec.profile,
         cells,
+        hidden_cells=hidden_cells,
+        selection=selection,
+        figure=lay_out_figure(layout, table_spec),
+        rival_rows=() if table_spec.experiment.is_packaged else list_rival_rows(table_spec),
         scale_note=_describe_scale(layout, table_spec),
         fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,
         exported_commits=_list_exported_commits(cells.values(), results),
@@ -132,12 +142,18 @@ def _add_scale(numbers: Mapping[Place, CellNumber], table_spec: TableSpec) -> di
 
 
 def _place_numbers(
-    layout: TableLayout, measured: Mapping[Place, CellNumber], profile: str, prepared: PreparedDatasets
+    layout: TableLayout,
+    measured: Mapping[Place, CellNumber],
+    hidden_cells: Collection[str],
+    profile: str,
+    prepared: PreparedDatasets,
 ) -> dict[str, dict[str, CellNumber]]:
     """Return our result and the published result for each cell and metric of a layout, in row order."""
     facts = protocol_numbers(layout.table, profile, prepared)
     numbers = defaultdict[str, dict[str, CellNumber]](dict)
     for cell_id, metric in _list_places(layout, {cell_id for cell_id, _ in measured}):
+        if cell_id in hidden_cells and is_test_metric(metric):
+            continue
         if (cell_id, metric) in measured:
             number = measured[cell_id, metric]
         elif (cell_id, metric) in facts:
@@ -158,7 +174,7 @@ def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
     for cell_id, (_, group) in cells.items():
         if shows_all or cell_id in requested:
             for metric in layout.group_metrics(group):
-                if layout.shows_result(cell_id, metric):
+                if layout.has_metric(cell_id, metric):
                     yield cell_id, metric
 
 
@@ -252,6 +268,7 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
         *describe_untrained_network(table_spec),
         *describe_size_differences(table_spec),
         *layout.notes,
+        *(table.selection.edges if table.selection else ()),
         *describe_mixed_versions(remarks, layout),
         *describe_conversions(table_spec),
     ]

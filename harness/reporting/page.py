@@ -318,12 +318,12 @@ def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int
 
 def _find_best_number(table: Table) -> CellNumber | None:
     """Return the best validation score of a sweep that has all its seeds; None for the tables of the papers."""
-    if not table.layout.validation_metric:
+    if table.selection is None:
         return None
     scores = []
     for number in table.numbers.values():
         competes = not is_before_training(number.cell_id)
-        if competes and number.metric == table.layout.validation_metric and number.status == "complete":
+        if competes and number.metric == table.selection.metric and number.status == "complete":
             scores.append(number)
     return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours), default=None)
 

@@ -36,9 +36,9 @@ def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:
     cells = [cell for cell in table_spec.cells if not cell.is_untrained_baseline]
     if experiment.is_final_table:
         return cells
-    if experiment.has_final_table or not (experiment.varied and table.layout.hidden_cells):
+    if experiment.has_final_table or not (experiment.varied and table.hidden_cells):
         return []
-    return [cell for cell in cells if cell.declared.main_id in table.layout.winners.values()]
+    return [cell for cell in cells if cell.declared.main_id in table.winners.values()]
 
 
 def _name_winner(cell: Cell, table_spec: TableSpec) -> str:

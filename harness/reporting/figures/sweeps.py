@@ -32,7 +32,8 @@ from harness.reporting.figures.drawing import (
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
 from harness.reporting.figures.plotter import MARKERS
 from harness.reporting.formats.text_table import SIGN_MEANINGS, SIGNS, format_our_mean, format_signs
-from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
+from harness.reporting.layouts.sweep_figure import SweepFigure
+from harness.reporting.layouts.table_layout import TRIAL_COLUMN
 from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
 
@@ -46,32 +47,32 @@ MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each
 def draw_sweep_figure(table: Table) -> Drawing | None:
     """Draw the figure of a custom experiment; return None if there are no results to compare."""
     layout = table.layout
-    if layout.has_paper or layout.cell_metrics:  # the papers have their own figures; other metrics share no axis
+    sweep = table.figure
+    if sweep is None:
         return None
-    cells = tabulate_cells(table)
+    cells = tabulate_cells(table, sweep)
     scored = cells.dropna(subset="y")
     varied = cells[~cells["is_baseline"]]
     baselines = scored[scored["is_baseline"]]
-    notes = list(layout.figure_notes)
-    settings = _list_settings(layout)
-    if not any(_select_cells_with(varied, setting)[setting].nunique(dropna=False) > 1 for setting in settings):
+    notes = list(sweep.notes)
+    if not any(_select_cells_with(varied, setting)[setting].nunique(dropna=False) > 1 for setting in sweep.settings):
         if len(scored) < 2:
             return None
-        picture = draw_ranking(layout, scored)
+        picture = draw_ranking(sweep, scored)
     elif varied["y"].isna().all():
         return None
-    elif TRIAL_COLUMN in layout.columns:
-        picture = draw_trials(layout, varied, baselines)
+    elif sweep.trial_title:
+        picture = draw_trials(sweep, varied, baselines)
         notes.append("Each point is a trial.")
-    elif len(layout.axes) <= 2:
-        picture = draw_lines(layout, varied, baselines)
+    elif len(sweep.axes) <= 2:
+        picture = draw_lines(sweep, varied, baselines)
     else:
-        picture = draw_slices(layout, varied, baselines)
-        notes.append(_describe_slices(layout, varied))
+        picture = draw_slices(sweep, varied, baselines)
+        notes.append(_describe_slices(sweep, varied))
     signs = "".join(scored["signs"])
     notes += [f"{sign} {SIGN_MEANINGS[mark]} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
     notes += _describe_unfinished(cells)
-    description = _describe_figure(table, picture, scored)
+    description = _describe_figure(table, sweep, picture, scored)
     if layout.custom_caption:
         notes.insert(0, description)
     return Drawing(
@@ -84,10 +85,10 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     )
 
 
-def _describe_figure(table: Table, picture: Figure, scored: pd.DataFrame) -> str:
+def _describe_figure(table: Table, sweep: SweepFigure, picture: Figure, scored: pd.DataFrame) -> str:
     """Return the subject of a figure, followed by the seeds that its points have, and what its error bars mean."""
     facts = "; ".join(filter(None, (*list_conditions(table), describe_seeds(list(scored["seeds"])))))
-    description = f"{table.layout.figure_caption}. {facts[0].upper()}{facts[1:]}."
+    description = f"{sweep.caption}. {facts[0].upper()}{facts[1:]}."
     has_bars = any(len(bars.get_paths()) for axes in picture.axes for bars in axes.collections)
     has_bands = any(axes.patches for axes in picture.axes)
     if shapes := " and ".join(compress(("error bars", "bands around horizontal lines"), (has_bars, has_bands))):
@@ -96,12 +97,12 @@ def _describe_figure(table: Table, picture: Figure, scored: pd.DataFrame) -> str
     return description
 
 
-def _describe_slices(layout: TableLayout, cells: pd.DataFrame) -> str:
+def _describe_slices(sweep: SweepFigure, cells: pd.DataFrame) -> str:
     """Say at which values each method's other settings are fixed."""
     anchors = _choose_anchors(cells)
     values = []
     for anchor in anchors.to_dict("records"):
-        own = {layout.axes[axis]: anchor[axis] for axis in _list_settings(layout) if axis in anchor["settings"]}
+        own = {sweep.axes[axis]: anchor[axis] for axis in sweep.settings if axis in anchor["settings"]}
         values.append(f"{anchor[METHOD_COLUMN]}: {describe_values(own)}")
     chosen = "the values with the best validation score" if anchors["is_winner"].all() else "these values"
     return f"Each panel varies one setting, and keeps the others at {chosen} ({'; '.join(values)})."
@@ -115,10 +116,6 @@ def _describe_unfinished(cells: pd.DataFrame) -> list[str]:
     return list_notes({"Only some seeds have a result": counted, "No result": list(absent["name"])})
 
 
-def _list_settings(layout: TableLayout) -> list[str]:
-    return [axis for axis in layout.axes if axis != METHOD_COLUMN]
-
-
 def _choose_anchors(cells: pd.DataFrame) -> pd.DataFrame:
     """Return each method's winner or, while that is unknown, its first cell. The test split must choose nothing."""
     winners_first = cells.sort_values("is_winner", ascending=False, kind="stable")
@@ -130,14 +127,14 @@ def _select_cells_with(cells: pd.DataFrame, setting: str) -> pd.DataFrame:
     return cells[cells["settings"].map(lambda settings: setting in settings).astype(bool)]
 
 
-def tabulate_cells(table: Table) -> pd.DataFrame:
+def tabulate_cells(table: Table, sweep: SweepFigure) -> pd.DataFrame:
     """Return a row for each cell, with its labels and the number in the first column of the table."""
     layout = table.layout
     names = layout.cell_names()
     rows = []
-    for labels in layout.points:
+    for labels in sweep.points:
         cell_id = str(labels["cell"])
-        number = table.numbers[cell_id, layout.metrics[0]]
+        number = table.numbers[cell_id, sweep.metric]
         method = str(labels.get(METHOD_COLUMN))
         spec = table.cells[cell_id].spec
         assert spec is not None, "every point has runs"
@@ -147,8 +144,8 @@ def tabulate_cells(table: Table) -> pd.DataFrame:
             "name": method if layout.tuned_columns else names[cell_id],
             "colour": GREY if is_before_training(cell_id) else choose_colour(spec.labels.original),
             "row": spec.row,
-            "is_winner": cell_id in layout.winners.values(),
-            "is_baseline": cell_id in layout.baseline_cells,
+            "is_winner": cell_id in table.winners.values(),
+            "is_baseline": cell_id in sweep.baseline_cells,
             "y": number.ours,
             "low": low,
             "high": high,
@@ -166,7 +163,7 @@ def tabulate_cells(table: Table) -> pd.DataFrame:
     return pd.DataFrame(rows, dtype=object).astype(types)
 
 
-def draw_ranking(layout: TableLayout, cells: pd.DataFrame) -> Figure:
+def draw_ranking(sweep: SweepFigure, cells: pd.DataFrame) -> Figure:
     """Draw a named point for each cell, from top to bottom, with its value at the right."""
     names = [fit_label(name if is_latex(name) else textwrap.fill(name, 24)) for name in cells["name"]]
     lines = max(len(name.splitlines()) for name in names)
@@ -176,7 +173,7 @@ def draw_ranking(layout: TableLayout, cells: pd.DataFrame) -> Figure:
         axes.plot(cell["y"], place, "o", color=cell["colour"])
         if cell["low"] < cell["high"]:
             axes.hlines(place, cell["low"], cell["high"], cell["colour"], lw=0.8)
-    axes.set(xlabel=_title_scores(layout), xmargin=0.1, ylim=(len(cells) - 0.5, -0.5))
+    axes.set(xlabel=fit_label(sweep.metric_title), xmargin=0.1, ylim=(len(cells) - 0.5, -0.5))
     axes.set_yticks(range(len(cells)), names)
     axes.tick_params(axis="y", length=0)
     values = axes.secondary_yaxis("right")
@@ -186,14 +183,14 @@ def draw_ranking(layout: TableLayout, cells: pd.DataFrame) -> Figure:
     return figure
 
 
-def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+def draw_lines(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
     """Draw the scores along the first setting, with a line for each method, or for each value of the second."""
     figure = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN)
     axes = figure.subplots()
-    axes.set_ylabel(_title_scores(layout))
-    along, *others = _list_settings(layout)
+    axes.set_ylabel(fit_label(sweep.metric_title))
+    along, *others = sweep.settings
     series = others[0] if others else METHOD_COLUMN
-    cells = cells.assign(x=_set_setting_axis(axes, layout, cells[along])).sort_values("x")
+    cells = cells.assign(x=_set_setting_axis(axes, sweep, cells[along])).sort_values("x")
     values = _sort_values(cells[series])
     lines = []
     for place, (value, marker) in enumerate(zip(values, cycle(MARKERS))):
@@ -201,7 +198,7 @@ def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame
         label = value
         colour = own["colour"].iloc[0]
         if series != METHOD_COLUMN:
-            label = describe_values({layout.axes[series]: value})
+            label = describe_values({sweep.axes[series]: value})
             shades = LinearSegmentedColormap.from_list("shades", ["white", colour, "black"])
             colour = shades(0.25 + 0.6 * place / max(1, len(values) - 1))
         linestyle = "-" if _are_numbers(own[along]) else ""  # there is nothing between two texts
@@ -211,16 +208,16 @@ def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame
     return figure
 
 
-def draw_slices(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+def draw_slices(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
     """Draw a panel for each setting, in which each method keeps its other settings at the values of its winner."""
-    settings = _list_settings(layout)
-    figure, panels = _make_panels(layout, len(settings))
+    settings = sweep.settings
+    figure, panels = _make_panels(sweep, len(settings))
     markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
     anchors = _choose_anchors(cells)
     legend = {}
     for axes, setting in zip(panels, settings, strict=True):
         placed = _select_cells_with(cells, setting)
-        placed = placed.assign(x=_set_setting_axis(axes, layout, placed[setting])).sort_values("x")
+        placed = placed.assign(x=_set_setting_axis(axes, sweep, placed[setting])).sort_values("x")
         sliced = _select_cells_with(anchors, setting).to_dict("records")
         for place, anchor in enumerate(sliced):
             fixed = ["row", *(axis for axis in settings if axis != setting and axis in anchor["settings"])]
@@ -239,13 +236,13 @@ def _select_levels(anchors: pd.DataFrame, setting: str) -> pd.DataFrame:
     return anchors.drop(_select_cells_with(anchors, setting).index).dropna(subset="y")
 
 
-def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+def draw_trials(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
     """Plot each trial's score against each setting. With several settings, add a panel with the best score so far."""
-    columns = [axis for axis in layout.axes if cells[axis].notna().any()]
+    columns = [axis for axis in sweep.axes if cells[axis].notna().any()]
     if len(columns) > 1:
         columns.insert(0, TRIAL_COLUMN)
-    figure, panels = _make_panels(layout, len(columns))
-    higher_is_better = get_metric(layout.metrics[0]).higher_is_better
+    figure, panels = _make_panels(sweep, len(columns))
+    higher_is_better = get_metric(sweep.metric).higher_is_better
     markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
     winners = cells[cells["is_winner"]].dropna(subset="y")
     legend = {}
@@ -253,7 +250,7 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
     for axes, column in zip(panels, columns, strict=True):
         methods = cells[METHOD_COLUMN][cells[column].notna()]  # a method need not have every setting
         trials = cells[cells[METHOD_COLUMN].isin(methods)]
-        trials = trials.assign(x=_set_setting_axis(axes, layout, trials[column])).sort_values("x")
+        trials = trials.assign(x=_set_setting_axis(axes, sweep, trials[column])).sort_values("x")
         for method, own in trials.groupby(METHOD_COLUMN):
             colour = own["colour"].iloc[0]
             scored = own.dropna(subset="y")
@@ -278,20 +275,16 @@ def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFram
     return figure
 
 
-def _make_panels(layout: TableLayout, count: int) -> tuple[Figure, list[Axes]]:
+def _make_panels(sweep: SweepFigure, count: int) -> tuple[Figure, list[Axes]]:
     """Return a figure with up to three panels in a row, which share the axis of scores."""
     rows = math.ceil(count / 3)
     figure = make_figure(PAGE_WIDTH_IN if count > 1 else COLUMN_WIDTH_IN, rows * PANEL_HEIGHT_IN)
     grid = figure.subplots(rows, math.ceil(count / rows), squeeze=False, sharey=True)
     for axes in grid[:, 0]:
-        axes.set_ylabel(_title_scores(layout))
+        axes.set_ylabel(fit_label(sweep.metric_title))
     for spare in grid.flat[count:]:
         spare.remove()
     return figure, list(grid.flat[:count])
-
-
-def _title_scores(layout: TableLayout) -> str:
-    return fit_label(layout.metric_title(layout.metrics[0]))
 
 
 def _plot_cells(axes: Axes, cells: pd.DataFrame, place: float = 0.0, **style: Any) -> Line2D:
@@ -326,13 +319,13 @@ def _plot_levels(panels: Sequence[Axes], levels: Sequence[pd.DataFrame]) -> list
     return list(lines.values())
 
 
-def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> list[float]:
+def _set_setting_axis(axes: Axes, sweep: SweepFigure, values: pd.Series) -> list[float]:
     """Scale and label the x axis for the values of a setting, and return the place of each value.
 
     Strings are evenly spaced, and so are a few numbers whose labels would overlap. Values that span orders of
     magnitude get a log scale, and values that approach 1 get a logit scale.
     """
-    axes.set_xlabel(fit_label((layout.columns | layout.axes)[str(values.name)]))
+    axes.set_xlabel(fit_label(sweep.axes.get(str(values.name), sweep.trial_title)))
     distinct = _sort_values(values)
     if not _are_numbers(values):
         return _space_evenly(axes, values)
@@ -346,7 +339,7 @@ def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> lis
         axes.set_xticks([tick for tick in (0.1, 0.5, 0.9, 0.97, 0.99, 0.997, 0.999, 0.9999) if low <= tick <= high])
     if len(distinct) <= MAX_VALUE_TICKS and _are_far_apart(axes, distinct):
         axes.set_xticks(distinct)
-    elif len(distinct) <= MAX_VALUE_TICKS and TRIAL_COLUMN not in layout.columns:  # such as 0, 0.9, 0.99 and 1
+    elif len(distinct) <= MAX_VALUE_TICKS and not sweep.trial_title:  # such as 0, 0.9, 0.99 and 1
         axes.set_xscale("linear")
         return _space_evenly(axes, values)
     axes.xaxis.set_major_formatter("{x:g}")

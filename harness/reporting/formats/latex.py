@@ -245,8 +245,8 @@ def render_number_macros(table: Table) -> str:
             lines += _define_macro(table, macro, [cell_id, name], texts)
     for cell_id, name in layout.row_names.items():
         lines += _define_macro(table, "harnessdefinelabel", [cell_id], [name])
-    if layout.rival_rows:
-        lines.append(f"\\harnessdefinemethods{{{layout.table}}}{{{', '.join(layout.rival_rows)}}}%")
+    if table.rival_rows:
+        lines.append(f"\\harnessdefinemethods{{{layout.table}}}{{{', '.join(table.rival_rows)}}}%")
     return restore_raw_latex("\n".join(lines) + "\n", layout.raw_latex)
 
 
@@ -285,9 +285,7 @@ def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, l
 def _define_macro(table: Table, macro: str, address: Sequence[str], texts: Sequence[str]) -> Iterator[str]:
     """Yield a definition for the cell in `address`, and for each of the cell's aliases, such as `best`."""
     cell_id, *metric = address
-    aliases = [
-        name for name, winner in table.layout.winners.items() if winner == cell_id and name not in table.cell_ids
-    ]
+    aliases = [name for name, winner in table.winners.items() if winner == cell_id and name not in table.cell_ids]
     escaped = [escape_latex(text or MISSING_TEXT) for text in texts]
     for name in (cell_id, *aliases):
         arguments = "}{".join([table.layout.table, name, *metric, *escaped])

@@ -113,7 +113,8 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
     warnings += table.winner_warnings
-    warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.layout.range_warnings]
+    if table.selection and table.selection.metric in table.layout.metrics:  # otherwise only macros use the winners
+        warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.selection.edges]
     for problem, names in names_by_problem.items():
         if len(names) > MOST_WARNED_ROWS:
             names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]
@@ -182,7 +183,7 @@ def _describe_setup(table: Table) -> Iterator[str]:
     yield f"Profile: {table.profile or 'none'}{precision}."
     if table.origin:
         yield describe_origin(table)
-    if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
+    if table.hidden_cells and any(map(is_test_metric, layout.metrics)):
         yield "Test results are shown only for each method's best validation score, once all its cells have finished."
     if layout.table == IMAGE_COUNT_TABLE:
         yield f"Our numbers describe {'the toy datasets' if table.is_toy else 'the datasets prepared here'}."

@@ -423,7 +423,7 @@ def legend_lines(table: Table) -> list[str]:
     lines += layout.legend
     if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
         lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
-    if layout.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
+    if table.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
         lines.append("Test results are shown only for each method's best validation score.")
     return lines
 

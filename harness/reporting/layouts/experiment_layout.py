@@ -1,12 +1,9 @@
 """Lay out the table of an experiment, like the paper's table or else like a sweep, and apply the user's options."""
 
-from __future__ import annotations
-
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL, is_before_training
@@ -21,28 +18,21 @@ from harness.config.experiment.labels import (
 from harness.config.find_files import short_name
 from harness.config.saving import list_own_texts
 from harness.config.settings.names import EVALUATION_PREFIX
-from harness.reporting.frame import list_hidden_cells, score_cells
 from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
 from harness.reporting.layouts.added_metrics import add_metrics
 from harness.reporting.layouts.published_numbers import read_published
-from harness.reporting.layouts.sweep_layout import derive_layout, find_matrix_axis
+from harness.reporting.layouts.sweep_layout import derive_layout, find_matrix_axis, list_axes
 from harness.reporting.layouts.table_layout import (
     GROUP_KEY,
     TableLayout,
     TableRow,
 )
 from harness.reporting.winners import (
-    describe_edges,
-    find_winners,
     list_competing_cells,
-    list_rival_rows,
     require_validation_scores,
 )
 from harness.specs.metric_names import read_metric_name, shown_name
 from harness.specs.run_key import flatten_settings, to_json_value
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # every method has its own objective, and the other two settings only identify a run
 _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
@@ -86,24 +76,8 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
     )
 
 
-def rank_rows(layout: TableLayout, table_spec: TableSpec, frame: pd.DataFrame) -> TableLayout:
-    """Add the winners to a layout, and sort the trials of a search by validation score."""
-    layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(table_spec, frame))))
-    if not table_spec.experiment.is_packaged:
-        layout = replace(layout, rival_rows=tuple(list_rival_rows(table_spec)))
-    if not layout.validation_metric:
-        return layout
-    scores = score_cells(table_spec, frame)
-    winners = find_winners(table_spec, scores)
-    if layout.rival_rows:
-        winners.pop(BEST_CELL, None)
-    edges = describe_edges(table_spec, winners)
-    winner_ids = {name: cell.id for name, cell in winners.items()}
-    layout = replace(layout, winners=winner_ids, notes=(*layout.notes, *edges))
-    if layout.validation_metric in layout.metrics:  # otherwise the table selects nothing, and only macros use winners
-        layout = replace(layout, range_warnings=tuple(edges))
-    if not table_spec.experiment.display.shows_trials:
-        return layout
+def sort_trials(layout: TableLayout, scores: Mapping[str, float]) -> TableLayout:
+    """Sort the trials of each method by validation score."""
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in layout.rows))
 
     def rank(row: TableRow) -> tuple[bool, int, float]:
@@ -123,7 +97,7 @@ def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
 def _list_labelled_names(layout: TableLayout, table_spec: TableSpec) -> list[str]:
     """Return every name that accepts a label: columns, settings, metrics, string values, cells and rows."""
     experiment = table_spec.experiment
-    names = [*layout.columns, *layout.axes, *experiment.varied, *experiment.set, *experiment.display.metrics]
+    names = [*layout.columns, *list_axes(table_spec), *experiment.varied, *experiment.set, *experiment.display.metrics]
     names += [shown_name(column.metric) for column in layout.number_columns()]
     for cell in table_spec.all_cells:
         for setting, value in cell.declared.combination.items():

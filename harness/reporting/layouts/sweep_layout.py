@@ -1,14 +1,13 @@
 """Lay out an experiment that has no table in a paper: a row for each cell, labelled with its method and values."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Any
 
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.cell_labels import title_evaluations
-from harness.config.expansion.descriptions import describe_unapplied_settings
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import (
@@ -40,7 +39,7 @@ TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss
 def derive_layout(table_spec: TableSpec) -> TableLayout:
     """Return a layout with the cells in the order that the user gave, labelled by the values that they use."""
     experiment = table_spec.experiment
-    columns = _choose_label_columns(table_spec)
+    columns = choose_label_columns(table_spec)
     first_column, *_ = columns
     cells = table_spec.compared_cells
     main_cells = [cell for cell in table_spec.cells if not cell.declared.is_extra_evaluation]
@@ -49,12 +48,8 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
 
     metrics_by_cell = {cell.id: _choose_metrics(table_spec, cell) for cell in main_cells}
     metrics = tuple(dict.fromkeys(chain.from_iterable(metrics_by_cell.values())))
-    validated = {cell.validation_metric for cell in main_cells if _can_win(table_spec, cell)}
 
-    axes = _list_axes(table_spec)
-    unvaried = [cell for cell in cells if axes and not cell.declared.trial]
-    points = [point for cell in cells for point in _list_points(table_spec, cell)]
-    kind = "Sweep" if axes else "Experiment"
+    kind = "Sweep" if list_axes(table_spec) else "Experiment"
     if experiment.display.shows_trials:
         kind = "Trials of"
     paper, source = find_released_numbers(table_spec)
@@ -64,19 +59,13 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
         caption=write_sweep_caption(table_spec, table_spec.cells),
         metrics=metrics,
         columns=columns,
-        rows=(*(_label_cell(table_spec, cell) for cell in cells), *untrained_rows),
+        rows=(*(label_cell(table_spec, cell) for cell in cells), *untrained_rows),
         paper=paper,
         source=source,
         bold=BoldRule(within=GROUP_KEY if experiment.display.shows_trials else None),
         tuned_columns=experiment.varied if experiment.is_final_table else (),
         row_names={cell.id: cell.labels.full for cell in table_spec.cells},
         cell_metrics={cell_id: own for cell_id, own in metrics_by_cell.items() if own != metrics},
-        axes={axis: _join_paired(experiment, axis, columns) for axis in axes},
-        figure_caption=write_sweep_caption(table_spec, main_cells),
-        figure_notes=tuple(describe_unapplied_settings(table_spec)),
-        points=(*points, *untrained_rows),
-        baseline_cells=tuple(cell.id for cell in (*unvaried, *untrained)),
-        validation_metric=validated.pop() if len(validated) == 1 else "",
     )
     if experiment.display.matrix:
         layout = _arrange_matrix(layout, table_spec, untrained)
@@ -86,7 +75,7 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
     return replace(layout, metric_titles=_title_test_metrics(layout, experiment) | layout.metric_titles)
 
 
-def _label_cell(table_spec: TableSpec, cell: Cell) -> TableRow:
+def label_cell(table_spec: TableSpec, cell: Cell) -> TableRow:
     row: TableRow = {"cell": cell.id, **cell.labels.columns}
     if table_spec.experiment.display.shows_trials:
         row[TRIAL_COLUMN] = cell.declared.trial or None
@@ -94,36 +83,9 @@ def _label_cell(table_spec: TableSpec, cell: Cell) -> TableRow:
     return row
 
 
-def _list_points(table_spec: TableSpec, cell: Cell) -> list[TableRow]:
-    """Return where the figure plots a cell. A point has no label for a setting that its method does not have."""
-    experiment = table_spec.experiment
-    if not cell.declared.trial or experiment.display.shows_trials:
-        return [_label_cell(table_spec, cell)]
-    settings = {
-        name for other in table_spec.compared_cells if other.row == cell.row for name in other.declared.combination
-    }
-    is_paired = not settings.isdisjoint(experiment.paired)
-    if is_paired:
-        settings.update(experiment.paired)
-    points = []
-    for row in _repeat_for_dropped_values(table_spec, cell, settings):
-        point = {name: label for name, label in row.items() if name in settings or name not in experiment.varied}
-        if is_paired and len(experiment.paired) > 1:
-            first, *_ = experiment.paired
-            point[first] = _join_paired(experiment, first, row)
-        points.append(point)
-    return points
-
-
-def _join_paired(experiment: Experiment, axis: str, texts: Mapping[str, object]) -> str:
-    """Return the heading or the value of an axis. Paired settings share an axis, as in `0.2 / 20`."""
-    settings = experiment.paired if axis in experiment.paired and not experiment.display.shows_trials else [axis]
-    return " / ".join(str(texts[setting]) for setting in settings)
-
-
-def _repeat_for_dropped_values(table_spec: TableSpec, cell: Cell, settings: Iterable[str]) -> list[TableRow]:
+def repeat_for_dropped_values(table_spec: TableSpec, cell: Cell, settings: Iterable[str]) -> list[TableRow]:
     """Repeat a cell's labels for each value of those among the swept `settings` that do not affect the cell."""
-    own = _label_cell(table_spec, cell)
+    own = label_cell(table_spec, cell)
     values = cell.declared.combination
     dropped = set(settings) - values.keys()
     if not dropped:
@@ -144,7 +106,7 @@ def find_matrix_axis(table_spec: TableSpec) -> str:
     experiment = table_spec.experiment
     if experiment.display.shows_trials or experiment.row_combinations:
         return ""
-    settings = [axis for axis in _list_axes(table_spec) if axis != METHOD_COLUMN]
+    settings = [axis for axis in list_axes(table_spec) if axis != METHOD_COLUMN]
     if len(settings) > 1 and experiment.grid:
         return list(experiment.grid)[-1]
     return METHOD_COLUMN if settings and len(table_spec.rows) > 1 else ""
@@ -158,7 +120,7 @@ def _arrange_matrix(layout: TableLayout, table_spec: TableSpec, untrained: Seque
     cells_by_labels = defaultdict[tuple[Any, ...], dict[str, str]](dict)
     groups = {}
     for cell in table_spec.compared_cells:
-        for row in _repeat_for_dropped_values(table_spec, cell, table_spec.experiment.varied):
+        for row in repeat_for_dropped_values(table_spec, cell, table_spec.experiment.varied):
             group = str(row[across])
             title = f"{heading} = {group}"
             if across == METHOD_COLUMN:
@@ -217,7 +179,7 @@ def _title_test_metrics(layout: TableLayout, experiment: Experiment) -> dict[str
     return {metric: f"{get_metric(metric).title}, test" for metric in metrics if is_test_metric(metric)}
 
 
-def _choose_label_columns(table_spec: TableSpec) -> dict[str, str]:
+def choose_label_columns(table_spec: TableSpec) -> dict[str, str]:
     """Return the headings of the columns with labels, of which there is at least one."""
     experiment = table_spec.experiment
     cells = table_spec.compared_cells
@@ -232,7 +194,7 @@ def _choose_label_columns(table_spec: TableSpec) -> dict[str, str]:
     return columns | title_settings(experiment, experiment.varied)
 
 
-def _list_axes(table_spec: TableSpec) -> tuple[str, ...]:
+def list_axes(table_spec: TableSpec) -> tuple[str, ...]:
     """Return the settings that vary independently of each other; paired settings are represented by the first."""
     experiment = table_spec.experiment
     if experiment.display.shows_trials:
@@ -258,6 +220,13 @@ def _choose_metrics(table_spec: TableSpec, cell: Cell) -> tuple[str, ...]:
     if not _can_win(table_spec, cell) or experiment.display.test == "all" or compares_evaluations:
         return tuple(dict.fromkeys((tested, *read_published(experiment, cell))))
     return (validated, tested)
+
+
+def find_validation_metric(table_spec: TableSpec) -> str:
+    """Return the metric by which the cells compete; empty if they have none, or different ones."""
+    main_cells = [cell for cell in table_spec.cells if not cell.declared.is_extra_evaluation]
+    metrics = {cell.validation_metric for cell in main_cells if _can_win(table_spec, cell)}
+    return metrics.pop() if len(metrics) == 1 else ""
 
 
 def _can_win(table_spec: TableSpec, cell: Cell) -> bool:

@@ -14,7 +14,6 @@ from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.specs.kinds import get_metric
 from harness.specs.meanings import list_settings
 from harness.specs.metric_names import read_metric_name, shown_name
-from harness.specs.metrics import is_test_metric
 from harness.specs.pretraining import PretrainSpec
 
 LabelValue = bool | int | float | str | None
@@ -162,17 +161,7 @@ class TableLayout(DeclaredLayout):
         custom_rows: the label of the custom method or encoder in each cell that repeats a BYOL cell.
         row_names, metric_titles: cell names and metric headings that replace the defaults.
         cell_metrics: the metrics of each cell that has only some of the table's metrics.
-        axes: the settings that vary independently of each other, and their headings. Settings that vary together count
-            as one.
-        points: the cells that the sweep's figure plots, each with the labels of the axes that its method has.
-        figure_caption, figure_notes: the texts of that figure, which shows only the first evaluation.
         matrix_labels: in a matrix, the labels that each cell would have in a row of its own.
-        baseline_cells: the cells that the swept cells are compared with, and the untrained encoder.
-        validation_metric: the metric by which winners are chosen; empty if there is none.
-        hidden_cells: the cells whose test results are not shown.
-        winners: the cell with the best validation score, once known: overall (key `best`) and per row (by row id).
-        rival_rows: the ids of the rows if they have several methods, in which case `winners` has no key `best`.
-        range_warnings: a sentence for each winner that has the smallest or largest value tried.
 
     """
 
@@ -187,17 +176,7 @@ class TableLayout(DeclaredLayout):
     row_names: dict[str, str] = field(default_factory=dict)
     metric_titles: dict[str, str] = field(default_factory=dict)
     cell_metrics: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    axes: dict[str, str] = field(default_factory=dict)
-    points: tuple[TableRow, ...] = ()
-    figure_caption: str = ""
-    figure_notes: tuple[str, ...] = ()
     matrix_labels: dict[str, TableRow] = field(default_factory=dict)
-    baseline_cells: tuple[str, ...] = ()
-    validation_metric: str = ""
-    hidden_cells: tuple[str, ...] = ()
-    winners: dict[str, str] = field(default_factory=dict)
-    rival_rows: tuple[str, ...] = ()
-    range_warnings: tuple[str, ...] = ()
 
     @property
     def has_paper(self) -> bool:
@@ -221,11 +200,9 @@ class TableLayout(DeclaredLayout):
         """Return whether a column only explains the scores beside it, and so has no ±, marks or published numbers."""
         return self.shows_collapse and metric == COLLAPSE_METRIC
 
-    def shows_result(self, cell_id: str, metric: str) -> bool:
-        """Return whether the table shows our result for a cell and one of its metrics."""
-        if cell_id in self.cell_metrics and metric not in self.cell_metrics[cell_id]:
-            return False
-        return not (cell_id in self.hidden_cells and is_test_metric(metric))
+    def has_metric(self, cell_id: str, metric: str) -> bool:
+        """Return whether a cell has one of the metrics of its group of columns."""
+        return cell_id not in self.cell_metrics or metric in self.cell_metrics[cell_id]
 
     def metric_title(self, metric: str) -> str:
         return self.metric_titles[metric] if metric in self.metric_titles else get_metric(metric).title
@@ -309,7 +286,7 @@ class TableLayout(DeclaredLayout):
         has no labels, its name is the name of its cell.
         """
         first_cell, *_ = cells_by_group(row).values()
-        if first_cell in self.row_names and self.axes.keys() <= self.columns.keys():  # or a row has several values
+        if first_cell in self.row_names and not self.matrix_labels:  # a row of a matrix has several values
             return self.row_names[first_cell]
         first_labels = [other.get(self.first_column) for other in self.rows]
         label = row.get(self.first_column)
