@@ -75,7 +75,7 @@ def test_all_test_results_on_request(
 
 
 def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], drawn_figures: list[Figure]) -> None:
-    """Check that each panel shows all validation scores, and their means over the other two settings."""
+    """Check that each panel varies its setting, and keeps the other two at the values of the winner."""
     declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
     cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
     finish(
@@ -86,12 +86,10 @@ def test_three_settings_get_a_panel_each(write_record: Callable[..., Record], dr
     experiment = find_experiment("mine")
     titles = {name: fit_label(title) for name, title in title_settings(experiment, experiment.varied).items()}
     assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
-        titles["objective.tau_base"]: [[0.9, 51.5], [0.99, 55.5]],
-        titles["optimizer.base_lr"]: [[0.2, 52.5], [0.4, 54.5]],
-        titles["schedule.epochs"]: [[4, 53.0], [8, 54.0]],
+        titles["objective.tau_base"]: [[0.9, 53], [0.99, 57]],
+        titles["optimizer.base_lr"]: [[0.2, 55], [0.4, 57]],
+        titles["schedule.epochs"]: [[4, 56], [8, 57]],
     }
-    for panel in figure.axes:
-        assert sorted(panel.lines[1].get_ydata()) == list(range(50, 58))
 
 
 def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 import math
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import compress, cycle
 from typing import Any
 
@@ -40,6 +40,7 @@ from harness.specs.kinds import get_metric
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
 LOG_AXIS_RATIO = 10  # an axis is logarithmic if its largest value is at least this many times its smallest one
 SHIFT_POINTS = 2.0
+MAX_TICK_CHARACTERS = 5  # the values that a search draws are longer, and would overlap
 MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each
 
 
@@ -51,6 +52,9 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     if sweep is None:
         return None
     cells = tabulate_cells(table, sweep)
+    is_sliced = len(sweep.axes) > 2 and not sweep.trial_title
+    if is_sliced:
+        cells = _select_slices(sweep, cells)
     scored = cells.dropna(subset="y")
     varied = cells[~cells["is_baseline"]]
     baselines = scored[scored["is_baseline"]]
@@ -64,11 +68,11 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     elif sweep.trial_title:
         picture = draw_trials(sweep, varied, baselines)
         notes.append("Each point is a trial.")
-    elif len(sweep.axes) <= 2:
-        picture = draw_lines(sweep, varied, baselines)
-    else:
+    elif is_sliced:
         picture = draw_slices(sweep, varied, baselines)
         notes.append(_describe_slices(sweep, varied))
+    else:
+        picture = draw_lines(sweep, varied, baselines)
     signs = "".join(scored["signs"])
     notes += [f"{sign} {SIGN_MEANINGS[mark]} in at least one seed." for mark, sign in SIGNS.items() if sign in signs]
     notes += _describe_unfinished(cells)
@@ -117,9 +121,20 @@ def _describe_unfinished(cells: pd.DataFrame) -> list[str]:
 
 
 def _choose_anchors(cells: pd.DataFrame) -> pd.DataFrame:
-    """Return each method's winner or, while that is unknown, its first cell. The test split must choose nothing."""
-    winners_first = cells.sort_values("is_winner", ascending=False, kind="stable")
-    return winners_first.drop_duplicates("row").sort_index()
+    """Return each method's winner or, while that is unknown, its first finished cell, whatever its score."""
+    ranked = cells.assign(has_score=cells["y"].notna()).sort_values("has_score", ascending=False, kind="stable")
+    return ranked.sort_values("is_winner", ascending=False, kind="stable").drop_duplicates("row").sort_index()
+
+
+def _list_changes(sweep: SweepFigure, cell: Mapping[Any, Any], anchor: Mapping[Any, Any]) -> set[str]:
+    """Return the settings in which a cell differs from the anchor of its method."""
+    return {setting for setting in sweep.settings if setting in anchor["settings"] and cell[setting] != anchor[setting]}
+
+
+def _select_slices(sweep: SweepFigure, cells: pd.DataFrame) -> pd.DataFrame:
+    """Return the cells that `draw_slices` shows: those that differ from their anchor in at most one setting."""
+    anchors = {anchor["row"]: anchor for anchor in _choose_anchors(cells).to_dict("records")}
+    return cells[[len(_list_changes(sweep, cell, anchors[cell["row"]])) <= 1 for cell in cells.to_dict("records")]]
 
 
 def _select_cells_with(cells: pd.DataFrame, setting: str) -> pd.DataFrame:
@@ -220,8 +235,8 @@ def draw_slices(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame
         placed = placed.assign(x=_set_setting_axis(axes, sweep, placed[setting])).sort_values("x")
         sliced = _select_cells_with(anchors, setting).to_dict("records")
         for place, anchor in enumerate(sliced):
-            fixed = ["row", *(axis for axis in settings if axis != setting and axis in anchor["settings"])]
-            own = placed[[all(cell[axis] == anchor[axis] for axis in fixed) for cell in placed.to_dict("records")]]
+            of_method = placed[placed["row"] == anchor["row"]]
+            own = of_method[[_list_changes(sweep, cell, anchor) <= {setting} for cell in of_method.to_dict("records")]]
             method = anchor[METHOD_COLUMN]
             linestyle = "-" if _are_numbers(own[setting]) else ""
             style = {"label": method, "color": anchor["colour"], "marker": markers[method], "linestyle": linestyle}
@@ -337,7 +352,8 @@ def _set_setting_axis(axes: Axes, sweep: SweepFigure, values: pd.Series) -> list
     elif 0 < low <= high < 1 and 1 - low >= LOG_AXIS_RATIO * (1 - high):
         axes.set_xscale("logit")
         axes.set_xticks([tick for tick in (0.1, 0.5, 0.9, 0.97, 0.99, 0.997, 0.999, 0.9999) if low <= tick <= high])
-    if len(distinct) <= MAX_VALUE_TICKS and _are_far_apart(axes, distinct):
+    are_sampled = sweep.trial_title and max(len(f"{value:g}") for value in distinct) > MAX_TICK_CHARACTERS
+    if len(distinct) <= MAX_VALUE_TICKS and _are_far_apart(axes, distinct) and not are_sampled:
         axes.set_xticks(distinct)
     elif len(distinct) <= MAX_VALUE_TICKS and not sweep.trial_title:  # such as 0, 0.9, 0.99 and 1
         axes.set_xscale("linear")

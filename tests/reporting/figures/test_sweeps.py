@@ -229,6 +229,19 @@ def test_a_search_shows_the_best_trial_of_a_method_in_the_panel_of_a_setting_tha
     assert (choose_colour("SimCLR"), [53, 53]) in read_lines(of_tau)
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_slice_has_a_result_and_its_notes_name_only_what_it_shows(write_record: Write) -> None:
+    declare([*SWEEP, "--grid", "optimizer.base_lr=0.1,0.3", *TAU, "--grid", "schedule.epochs=4,8"])
+    first, *others, last = expand_named("mine").trained_cells
+    finish(write_record, "mine", {last.id: 60.0})
+    assert [panel.lines[0].get_ydata()[1] for panel in report_drawing().picture.axes] == [60, 60, 60]
+
+    finish(write_record, "mine", {cell.id: 50.0 for cell in others})
+    write_record(first.encoder, "diverged")  # it differs from the winner in all three settings
+    assert "‡" not in "".join(report_drawing().notes)
+
+
 SHAPES = {
     "ranking": [],
     "one grid": TAU,
