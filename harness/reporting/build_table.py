@@ -114,7 +114,7 @@ def build_table(
         exported_commits=_list_exported_commits(cells.values(), results),
         tuned_on=table_spec.tuned_on,
         in_float16=any(getattr(spec, "precision", None) == "float16" for spec in table_spec.runs().values()),
-        least_bold_seeds=1 if table_spec.experiment.is_packaged else 2,  # the papers print single runs in bold
+        single_runs=_list_single_runs(table_spec),
     )
     table = replace(table, winner_warnings=tuple(list_winner_warnings(table, table_spec, results)))
     table = _add_notes(table, table_spec)
@@ -139,6 +139,14 @@ def _add_scale(numbers: Mapping[Place, CellNumber], table_spec: TableSpec) -> di
                 number, at_paper_scale=cell.at_paper_scale, is_toy=cell.evaluation.data.is_toy, shows_std=shows_std
             )
     return annotated
+
+
+def _list_single_runs(table_spec: TableSpec) -> set[str]:
+    """Return the cells with one seed. Among several seeds, an imported encoder has one only if no seed affects it."""
+    if table_spec.experiment.is_packaged:  # the papers print single runs in bold
+        return set()
+    cells = table_spec.cells if len(table_spec.seeds) == 1 else table_spec.trained_cells
+    return {cell.id for cell in cells if len(cell.seeds) == 1}
 
 
 def _place_numbers(

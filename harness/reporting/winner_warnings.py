@@ -31,14 +31,12 @@ def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) 
 
 
 def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:
-    """Return the trained rows of NAME.best or, if an experiment has no such table, the cells that it selects."""
+    """Return the trained rows of NAME.best or, if a comparison has no such table, those that show a test score."""
     experiment = table_spec.experiment
-    cells = [cell for cell in table_spec.cells if not cell.is_untrained_baseline]
-    if experiment.is_final_table:
-        return cells
-    if experiment.has_final_table or not (experiment.varied and table.hidden_cells):
+    is_ablation = table.layout.has_paper or experiment.is_packaged or experiment.display.test != "chosen"
+    if not experiment.is_final_table and (is_ablation or experiment.has_final_table):
         return []
-    return [cell for cell in cells if cell.declared.main_id in table.winners.values()]
+    return [cell for cell in table_spec.trained_cells if cell.id not in table.hidden_cells]
 
 
 def _name_winner(cell: Cell, table_spec: TableSpec) -> str:
@@ -66,7 +64,7 @@ def _read_merit(number: CellNumber | None) -> float | None:
 def _count_degraded_seeds(cell: Cell, results: Results) -> int:
     count = 0
     for cell_seed in cell.seeds:
-        if cell_seed.pretraining and results.state(cell_seed.encoder_key) == "done":
+        if results.state(cell_seed.encoder_key) == "done":
             reports = [point.metrics for point in results.curve(cell_seed.encoder_key) if not point.is_brief]
             diagnosis = diagnose_pretraining(reports, "done")
             count += diagnosis is not None and diagnosis.state == "degraded"

@@ -17,15 +17,18 @@ def warn_of_kept_values(table_spec: TableSpec, target: Experiment) -> None:
     if not (target.profile and experiment.profile) or target.profile == experiment.profile:
         return
     before, now = (_list_byol_settings(profile) for profile in (target.profile, experiment.profile))
-    kept = []
-    for setting, values in _list_stated_values(table_spec).items():
-        if setting in now and now[setting] != before.get(setting) and now[setting] not in values:
-            spelled = ",".join(dict.fromkeys(map(spell_value, values)))
-            kept.append(f"{experiment.spell(setting)}={spelled} (profile: {spell_value(now[setting])})")
+    kept, chosen = [], []
+    ranges = target.search.over if target.search else {}
+    for setting, stated in _list_stated_values(table_spec).items():
+        if setting in now and now[setting] != before.get(setting) and now[setting] not in stated:
+            values = [ranges[setting]] if setting in ranges else stated
+            kept.append(f"{experiment.spell(setting)}={','.join(dict.fromkeys(map(spell_value, values)))}")
+            chosen.append(f"{experiment.spell(setting)}={spell_value(now[setting])}")
     if kept:
-        problem = f"Warning: this keeps values from the {target.profile} profile's experiment: {', '.join(kept)}"
-        remedy = f"To scale up, repeat the original command with --profile {experiment.profile} and values for it"
-        print_notice(escape_controls(f"{experiment.name}: {problem}. {remedy}."))
+        problem = f"Warning: this keeps {' '.join(kept)} from the {target.profile} profile's experiment"
+        usual = f"for BYOL with LARS, the {experiment.profile} profile has {' '.join(chosen)}"
+        remedy = "To scale up, repeat the original command with the new --profile, and values for that scale"
+        print_notice(escape_controls(f"{experiment.name}: {problem}; {usual}. {remedy}."))
 
 
 def _list_byol_settings(profile: str) -> dict[str, object]:
@@ -37,7 +40,7 @@ def _list_stated_values(table_spec: TableSpec) -> dict[str, list[object]]:
     values = defaultdict[str, list[object]](list)
     for cell in table_spec.trained_cells:
         for setting, assignment in (select_literal(cell.effects.requested) | cell.declared.overrides).items():
-            if not assignment.where.is_option and setting not in cell.effects.unapplied:
+            if not assignment.where.is_option:
                 values[setting].append(assignment.value)
     if set(values.get(f"{EVALUATION_PREFIX}{DATASET}", ())) == set(values.get(DATASET, ())):  # `--data` states both
         values.pop(f"{EVALUATION_PREFIX}{DATASET}", None)

@@ -11,6 +11,7 @@ from harness.planning.site import read_site
 from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED
 from harness.study.study import Study
 from harness.tracking.records import Record
+from tests.support.foreign_encoders import write_timm_folder
 from tests.support.messages import mentions
 from tests.support.sweeps import declare, expand_named, finish
 
@@ -82,11 +83,29 @@ def test_a_table_of_winners_leaves_the_setup_to_its_notes_file(write_record: Wri
     assert (FOLDER / "mine.best.tex").read_text().count(r"\item") <= 3
 
 
+def test_a_comparison_without_a_grid_is_checked_too(write_record: Write) -> None:
+    declare(["sweep", "byol", "simclr", "--name", "mine"])
+    finish_sweep(write_record, byol=40, simclr=60, untrained=50)
+    (warning,) = Study("mine").report().warnings
+    assert ("BYOL" in warning, "SimCLR" in warning) == (True, False)
+
+
+def test_an_imported_encoder_with_one_result_leaves_the_bold_of_several_seeds(write_record: Write) -> None:
+    write_timm_folder(Path("encoder"), "resnet")
+    declare(["sweep", "byol", "--encoder", "./encoder", "--evaluate", "knn", "--seeds", "2", "--name", "mine"])
+    cells = expand_named("mine").cells
+    assert [len(cell.seeds) for cell in cells if cell.declared.imported] == [1]
+    finish(write_record, "mine", {cell.id: 60.0 if cell.pretraining else 30.0 for cell in cells})
+    report = Study("mine").report()
+    assert "**61.5" in str(report)
+    assert report.warnings == []
+
+
 def plan_copy(capsys: pytest.CaptureFixture[str], *options: str) -> str:
     """Return the line about kept values that the plan for a copy of `mine` prints; empty if there is none."""
     capsys.readouterr()
     main(["plan", "mine", "--name", "big", *options])
-    return "".join(find_lines("(profile:", capsys.readouterr().err))
+    return "".join(find_lines("To scale up", capsys.readouterr().err))
 
 
 def test_a_copy_for_another_profile_names_the_pilots_values(capsys: pytest.CaptureFixture[str]) -> None:

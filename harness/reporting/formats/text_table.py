@@ -374,7 +374,7 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
         ours = {
             number.cell_id: number.ours for number in measured if number.ours is not None and not number.lacks_seeds
         }
-        if all(number.cell_id in ours and number.seeds_required >= table.least_bold_seeds for number in measured):
+        if all(number.cell_id in ours and number.cell_id not in table.single_runs for number in measured):
             values = ours | published if table.in_papers_shape else ours
             best.update((cell_id, metric, "ours") for cell_id in _find_best_cells(values, metric))
     return best

@@ -58,8 +58,8 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         if numbers := read_published(experiment, cell):
             published[cell.id] = numbers
     sources = [layout.source, experiment.display.source] if published else [layout.source]
-    caveats = (*_describe_method_differences(table_spec), *_describe_varied_probes(table_spec))
-    in_legend, in_notes = ((), caveats) if experiment.is_final_table else (caveats, ())
+    differences = tuple(_describe_method_differences(table_spec))
+    in_legend, in_notes = ((), differences) if experiment.is_final_table else (differences, ())
     return replace(
         layout,
         table=experiment.id,
@@ -71,7 +71,13 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         wide=experiment.display.wide,
         paper=layout.paper | published,
         source="; ".join(filter(None, sources)),
-        legend=(*layout.legend, *in_legend, *_describe_snapshots(table_spec), *experiment.display.legend),
+        legend=(
+            *layout.legend,
+            *in_legend,
+            *_describe_varied_probes(table_spec),
+            *_describe_snapshots(table_spec),
+            *experiment.display.legend,
+        ),
         notes=(*layout.notes, *in_notes, *experiment.display.notes),
     )
 
