@@ -153,5 +153,6 @@ image_bytes:   # ASSUMED: roughly the size of the download divided by the number
   caltech101: 15000
   flowers: 42000
   food101: 50000
+  imagenette: 7600
   places365_small: 14000
   sun397: 360000

@@ -71,11 +71,13 @@ class Speed:
     """The mean speed of one device over whole runs. `runs` is the number of runs that were measured.
 
     If `runs` is 0, the speed is an assumption. `cores` is the fewest CPU cores that a worker of these runs had.
+    `includes_setup` is false if the speed is that of the steps alone, as in a smoke test.
     """
 
     tflops: float
     runs: int
     cores: int = DEFAULT_CORES_A_GPU
+    includes_setup: bool = True
 
 
 @dataclass(frozen=True)
@@ -144,7 +146,7 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
     """
     work = spec.workload(read_network_costs(), others)
     cost = _estimate_steps(spec, work, others, speeds)
-    if work.shape in speeds.measured:  # it was measured on whole runs
+    if work.shape in speeds.measured and speeds.measured[work.shape].includes_setup:
         return cost
     setup_s = CPU_SETUP_S if speeds.machine.memory_gb is None else GPU_SETUP_S
     fixed_hours = (setup_s + work.fits * FIT_S) / 3600
@@ -313,7 +315,8 @@ def measured_speeds(store: RunsFolder, machine: Machine) -> dict[WorkloadShape, 
     The speed is the runs' total FLOPs divided by their device time, which includes data loading.
     """
     smoke_tests = _measure_speeds(store.smoke_tests, machine, _time_smoke_test_run)
-    return smoke_tests | _measure_speeds(store, machine, partial(_time_run, store))
+    of_steps = {shape: replace(speed, includes_setup=False) for shape, speed in smoke_tests.items()}
+    return of_steps | _measure_speeds(store, machine, partial(_time_run, store))
 
 
 def _measure_speeds(

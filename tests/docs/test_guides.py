@@ -32,8 +32,8 @@ from tools.site.catalogue import compose_catalogue
 
 DOCS = CHECKOUT / "docs"
 BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
-SHORT_RESNET18 = ["--seeds", "1", "epochs=1", "image_size=32", "batch_size=64", "precision=float32"]
-SHORT_RESNET18 += ["projector=[16,8]", "predictor=[16,8]", "evaluate.epochs=1", "evaluate.batch_size=64"]
+SHORT_RESNET18 = ["epochs=1", "image_size=32", "batch_size=64", "precision=float32"]
+SHORT_RESNET18 += ["projector=[16,8]", "model.predictor=[16,8]", "evaluate.epochs=1", "evaluate.batch_size=64"]
 SHORT_RESNET18 += ["evaluate.precision=float32"]
 
 
@@ -112,6 +112,7 @@ def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch, capsys
     imagenette.write_synthetic(Path("raw"), shrink_dataset(monkeypatch, "imagenette"))
     assert main([*prepare[:-1], "--source", "raw"]) == 0
     sweep = plan[: plan.index("--dry-run")]
+    sweep[sweep.index("--seeds") + 1] = "1"
     slurm = FakeSlurm(Path("slurm").resolve())
     with monkeypatch.context() as cluster:
         cluster.setenv("PATH", f"{slurm.folder}:{os.environ['PATH']}")

@@ -470,7 +470,17 @@ def test_a_smoke_tested_speed_is_that_of_all_similar_runs(
         for spec in subjects
         if isinstance(spec, PretrainSpec)
     )
-    assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
+    assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2, includes_setup=False)
+
+
+def test_a_smoke_test_does_not_measure_the_setup_of_a_run(
+    runs: RunsFolder, write_record: Callable[..., Record]
+) -> None:
+    spec = pretraining("byol")
+    runs.smoke_tests.write(write_record(replace(spec, seed=1), "done", cost={"update_s": 1e-3}, **ON_A100))
+    a100 = find_machine("a100", "here")
+    cost = estimate_cost(spec, {}, MachineSpeeds(a100, measured_speeds(runs, a100)))
+    assert 3600 * cost.device_hours == pytest.approx(GPU_SETUP_S + 8 * 1e-3 * spec.updates)  # ON_A100 has 8 GPUs
 
 
 def test_a_smoke_tested_logistic_regression_has_no_speed(
