@@ -1,5 +1,5 @@
 name: Result of make accept
-description: Share the result of `make accept-imagenette` or `make accept` on your hardware, whether it passed or not.
+description: Share the result of `make accept-imagenette`, `make accept-deepmind` or `make accept` on your hardware, whether it passed or not.
 title: "make accept on "
 body:
   - type: markdown
