@@ -60,9 +60,9 @@ def execute_run(
 ) -> Record:
     """Complete the run `key`, starting from its last checkpoint if there is one, and return its record.
 
-    Every process that works on the run calls this function, but only the first process writes files other than the
-    log. `other_keys` are the keys of linear evaluations that use the same image features as this run, and are trained
-    together with it if possible. For a finished pretraining run, only outdated test scores are computed again.
+    Every process that works on the run calls this function, but only the first process writes the run's files, apart
+    from its log. `other_keys` are the keys of linear evaluations that use the same image features as this run, and are
+    trained together with it if possible. For a finished pretraining run, only outdated test scores are computed again.
 
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
     which is asked after every step. A stop does not change the run's record, and the run can be resumed.

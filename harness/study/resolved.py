@@ -118,7 +118,7 @@ class ResolvedStudy:
 
     @cached_property
     def layouts(self) -> dict[str, TableLayout]:
-        """Return the layout of each experiment's table."""
+        """Return the layout of each experiment's table; one without runs, such as Table 6, is read as it is."""
         layouts = {table_spec.table_id: build_layout(table_spec) for table_spec in self.table_specs}
         return {name: layouts.get(name) or read_table_layout(name) for name in self.experiments}
 

@@ -194,7 +194,7 @@ def find_busy_attempts(folders: Iterable[Path]) -> set[Path]:
 
 
 def attempt_seems_over(folder: Path) -> bool:
-    """Guess without waiting whether an attempt has ended or its process is dead; use this guess only for display."""
+    """Guess without waiting whether an attempt has ended or its process is dead; never take a run over on a guess."""
     return _has_ended(folder) or seems_abandoned(folder)
 
 

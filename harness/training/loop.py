@@ -168,7 +168,7 @@ class Training:
     def update(self, batch: Any) -> None:
         """Run the next step.
 
-        Raise Diverged if the loss is not finite, and DeviceFullError if GPU memory is full.
+        Raise Diverged if the step is logged and its loss is not finite, and DeviceFullError if GPU memory is full.
         """
         task = self.task
         step = self.done + 1

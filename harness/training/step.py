@@ -31,7 +31,7 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
     average_gradients(method.parameters(), ranks.world_group)  # after this, all processes see any overflow
 
-    for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
+    for part in optimizer.param_groups:  # the multiplier is usually 1; Tables 21 and 22 change it for the heads
         rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)
         part["lr"] = rate * part["multiplier"]
     scaler.unscale_(optimizer)

@@ -114,7 +114,7 @@ class DeclaredLayout:
         simclr: which SimCLR variant the table compares with BYOL, as a phrase that follows "SimCLR".
         shows_collapse: whether small profiles, at which even a collapsed encoder may score well, add a column for the
             output standard deviation and a row for the untrained encoder.
-        pivot: transposes the output files to one row per group. Maps the label columns to keep to their headings;
+        pivot: transposes the printed table to one row per group. Maps the label columns to keep to their headings;
             `group` is the column of group titles. The other labels become headings of the number columns.
         pivot_beside_paper: the `pivot` of the view that shows the paper's numbers beside ours.
         title: the displayed title; by default, `Table` and the table's number.
