@@ -131,7 +131,7 @@ def test_each_method_has_its_own_winner(
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     trials, best = map(render_markdown, report_study(Study("a", source="results.json").resolved).tables.values())
-    assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
+    assert [row[-1] for row in split_rows(trials)[:6]] == ["70.0", "62.0", "45.0", "65.0", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
     assert legend in best
     assert {line.get_label(): dict(line.get_xydata()) for line in drawn_figures[0].axes[0].lines[:2]} == {
