@@ -200,7 +200,8 @@ def list_axes(table_spec: TableSpec) -> tuple[str, ...]:
     if experiment.display.shows_trials:
         return experiment.varied
     axes = (*experiment.grid, *list(experiment.paired)[:1])
-    if axes and len(table_spec.swept_rows) > 1:
+    swept_rows = {cell.row for cell in table_spec.compared_cells if cell.declared.trial}
+    if axes and len(swept_rows) > 1:
         return (METHOD_COLUMN, *axes)
     return axes
 

@@ -271,6 +271,18 @@ def test_a_caption_promises_only_the_bars_and_bands_that_every_point_has(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn_figures")
+def test_a_sweep_of_a_table_with_an_added_method_draws_only_that_method(write_record: Write) -> None:
+    declare(
+        ["sweep", "1a", "--method", "raft", "--grid", "optimizer.base_lr=0.1,0.2", "--seeds", "1", "--name", "mine"]
+    )
+    (requested,) = Study("mine").resolved.requested
+    finish(write_record, "mine", dict(zip(requested.cell_ids, (40.0, 60.0), strict=True)))
+    (line,) = report_drawing().picture.axes[0].lines
+    assert list(line.get_ydata()) == [40, 60]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
 def test_a_method_keeps_its_colour_under_any_label(write_record: Write) -> None:
     declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
     finish_all(write_record)
