@@ -14,6 +14,8 @@ def list_requested_cells(table_spec: TableSpec) -> list[str]:
     experiment = table_spec.experiment
     if not (experiment.table and (experiment.methods or experiment.encoders)):
         return list(table_spec.cell_ids)
+    if experiment.display.shows_trials or experiment.is_final_table:  # the table of winners needs every row
+        return list(table_spec.cell_ids)
     papers = {*declared_cell_ids(experiment.table), UNTRAINED_CELL}
     named = set()
     for method in experiment.methods:

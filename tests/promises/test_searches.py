@@ -202,6 +202,15 @@ def test_best_trials_use_the_seeds_after_the_search_seeds() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("executed")
+def test_a_search_on_a_table_with_an_added_method_tunes_every_row() -> None:
+    command = ["search", "1a", "--method", "raft", "--over", "optimizer.base_lr=0.1,0.2", "--seeds", "1", "--name", "a"]
+    assert main(command) == 0
+    tested = Study("a").results().query("experiment == 'a.best' and metric == 'linear.top1' and state == 'done'")
+    assert {"BYOL", "SimCLR", "RAFT"} <= set(tested["method"])
+
+
+@pytest.mark.slow
 def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) -> None:
     scorers[SIMCLR] = lambda _rate: None
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2"]) == 0
