@@ -91,7 +91,9 @@ def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
     """Return a cell's display name without its swept values, such as `BYOL, optimal predictor`."""
     method, *words = cell.row.split("_")
     derived = FILE_TITLES.get(cell.row, cell.row.replace("_", " "))
-    if cell.imported and cell.row == short_name(cell.imported):
+    if cell.custom:
+        derived = cell.custom.title
+    elif cell.imported and cell.row == short_name(cell.imported):
         derived = read_description(cell.imported).title
     elif method in METHOD_TITLES and cell.row not in FILE_TITLES and (cell.row == cell.recipe or not words):
         variant = " ".join(word for word in words if not _SCALE_WORD.fullmatch(word))

@@ -279,6 +279,7 @@ def test_a_sweep_of_a_table_with_an_added_method_draws_only_that_method(write_re
     finish(write_record, "mine", dict(zip(requested.cell_ids, (40.0, 60.0), strict=True)))
     (line,) = report_drawing().picture.axes[0].lines
     assert list(line.get_ydata()) == [40, 60]
+    assert "| RAFT " in Path("experiments/mine/mine.md").read_text()
 
 
 @pytest.mark.slow
