@@ -54,7 +54,7 @@ endif
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures all plan report status doctor ui sync test test-rest test-all test-cluster soak calibrate check bench-loader
-.PHONY: bench-step bench-frozen accept accept-imagenette accept-deepmind findings paper docs format lock try-fresh
+.PHONY: bench-step accept accept-imagenette accept-deepmind findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Get started
@@ -219,9 +219,6 @@ bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed wi
 bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU
 	@.venv/bin/python -W ignore -m bench.step --feed $(ARGS)
 	@.venv/bin/python -W ignore -m bench.step_host
-
-bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
-	@.venv/bin/python -m bench.frozen $(ARGS)
 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error

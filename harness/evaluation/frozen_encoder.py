@@ -1,4 +1,4 @@
-"""Compute features with a frozen encoder as fast as its device allows; bench/frozen.py measures the gain on a CPU."""
+"""Compute features with a frozen encoder as fast as its device allows."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
