@@ -30,7 +30,8 @@ from tests.support.messages import mentions, raises_naming
 from tests.support.written_runs import write_run
 
 pytest.importorskip("ray.tune")
-from harness.launch.ray_tune import compile_checks, trial
+from harness.launch import worker
+from harness.launch.ray_tune import compile_checks
 from harness.launch.ray_tune.searcher import PlanSearcher
 
 pytestmark = pytest.mark.usefixtures("without_placement_groups")
@@ -139,15 +140,15 @@ def test_a_job_moves_if_its_gpu_fails_before_the_compile_check(
 ) -> None:
     """The free node would otherwise end one job of the array after another."""
     is_gpu_faulty = fault == "GPU"
-    monkeypatch.setattr(trial, "compiler_warning", lambda _: "no gcc" if fault == "compiler" else None)
-    monkeypatch.setattr(trial, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
+    monkeypatch.setattr(worker, "compiler_warning", lambda _: "no gcc" if fault == "compiler" else None)
+    monkeypatch.setattr(worker, "require_gpu", Mock(side_effect=ConfigError("self-test") if is_gpu_faulty else None))
     run_context = replace(run_context, compiled_hours={"key": 25.0})
-    monkeypatch.setattr(trial, "check_compilation", Mock(side_effect=ConfigError("compiler")))
-    monkeypatch.setattr(trial, "find_own_node", lambda: "node")
+    monkeypatch.setattr(worker, "check_compilation", Mock(side_effect=ConfigError("compiler")))
+    monkeypatch.setattr(worker, "find_own_node", lambda: "node")
     monkeypatch.setattr(
         compile_checks,
         "_ask_gpus_to_check",
-        lambda keys, *_: {key: trial.check_compiled_code(key, run_context, "") for key in keys},
+        lambda keys, *_: {key: worker.check_compiled_code(key, run_context, "") for key in keys},
     )
     arguments = (["key"], TrialSetup(run_context, Path(), {}), {"node": {"GPU": 8.0}}, print)
     if fault == "code":

@@ -143,6 +143,7 @@ def test_a_table_cell_names_an_import(
         check_imported_encoders(plan, RunsFolder(tmp_path / "another"))
     layout = TableLayout(
         table="theirs",
+        paper_table="theirs",
         caption="",
         metrics=("linear_imagenet.top1",),
         columns={},
