@@ -179,9 +179,9 @@ def test_a_compiled_step_keeps_the_bytes_that_the_costs_file_lists(encoder: str,
     with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
         train_step(state, views)
     found = sum(tensor.untyped_storage().nbytes() for place, tensor in kept.items() if place not in ours)
-    assert found / (2 * images) == pytest.approx(
-        read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1
-    )
+    listed = read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes[size]
+    stem_output = 4 * 64 * width * (size // 2) ** 2  # an eager pass keeps it, but the compiler computes it again
+    assert found / (2 * images) == pytest.approx(listed - stem_output, rel=0.1)
 
 
 def test_float16_needs_as_much_memory_as_bfloat16() -> None:
