@@ -58,7 +58,7 @@ NETWORK_SIZES = {
 }
 # The bytes that a compiled step in bfloat16 reads and writes in GPU memory: for each pixel of an image, and once for
 # the weights. These numbers follow from the counts of bench/step_cost.py for two batch sizes.
-MOVED = {"resnet50": (21e3, 2e9), "resnet18": (4.87e3, 2e9), "resnet_tiny": (2e3, 0.05e9)}
+MOVED = {"resnet50": (21.4e3, 2e9), "resnet18": (5.15e3, 2e9), "resnet_tiny": (2e3, 0.05e9)}
 # for each pixel, a step in float32 accesses 1.8 times as many bytes as in bfloat16, as bench/step_cost.py counts
 FLOAT32 = 1.8
 PHASES = ("gradient exchange", "optimizer", "target network", "running statistics")

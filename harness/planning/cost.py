@@ -42,7 +42,7 @@ DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores 
 # BYOL with SyncBatchNorm, excluding the time in compiled graphs (docs/benchmarks.md).
 RESNET18_HOST_S = 0.0225
 RESNET50_HOST_S = 0.0432
-# ASSUMED: kernel launch time per step; bench/step_cost.py counts 1,216 launches, at 4 microseconds each.
+# ASSUMED: kernel launch time per step; bench/step_cost.py counts 1,227 launches, at 4 microseconds each.
 LAUNCH_S = 0.005
 CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a linear probe on cached features
 # The seconds in which a run builds its networks, opens its data and saves its results, however short it is.

@@ -22,7 +22,7 @@ DataSheetPrecision = Literal["float32", "tf32", "bf16", "fp16"]
 OF_TENSOR_PEAK = 0.52
 OF_FLOAT32_PEAK = 0.85
 OF_CPU_PEAK = 0.3
-RESNET50_BYTES_A_FLOP = 0.01826
+RESNET50_BYTES_A_FLOP = 0.0186
 FLOAT32_TRAFFIC = 1.8  # memory traffic in 32-bit relative to 16-bit precision, as counted by bench/step_cost.py
 
 # Entries that are added to the resources that Ray reports for a node.

@@ -173,13 +173,13 @@ def test_a_dry_run_needs_neither_slurm_nor_data(
 
 
 @pytest.mark.usefixtures("sbatch_log")
-@pytest.mark.parametrize(("option", "hours"), [("--qos=long", "82 to 160"), ("--cpus-per-task=48", "20 to 40")])
+@pytest.mark.parametrize(("option", "hours"), [("--qos=long", "82 to 160"), ("--cpus-per-task=48", "20 to 41")])
 def test_the_estimate_counts_the_cores_of_the_job(option: str, hours: str, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "5b", "--profile=imagenet", "--submit", "--dry-run", "--nodes=16"]
     assert main([*words, f"--sbatch=--gres=gpu:h100:4 {option}"]) == 0
     printed = capsys.readouterr()
     assert hours in printed.out
-    assert ("--cpus-per-gpu=12" in printed.err) == (hours != "20 to 40")
+    assert ("--cpus-per-gpu=12" in printed.err) == (hours != "20 to 41")
 
 
 @pytest.mark.parametrize(

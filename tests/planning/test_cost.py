@@ -545,7 +545,7 @@ def test_a_linear_evaluation_waits_for_the_loader(
     plan = plan_byol(capsys, "h100")
     hours = {run["kind"]: run["gpu_hours"] for run in plan["runs"]}
     assert hours["linear"] == pytest.approx(80 * 1_271_158 / (6 * 660) / 3600, rel=0.01)
-    assert hours["pretrain"] == pytest.approx(300 * 1_281_167 / (0.85 * 2426) / 3600, rel=0.02)
+    assert hours["pretrain"] == pytest.approx(300 * 1_281_167 / (0.85 * 2395) / 3600, rel=0.02)
     assert 20 < plan["photographs"][0]["evaluation_cores_a_gpu"] < 26
 
 

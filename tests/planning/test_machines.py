@@ -33,7 +33,7 @@ def test_assumed_speeds_match_published_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "images_s"), [("h200", 3121), ("h100", 2426), ("a100", 1190), ("l40s", 674), ("a10", 397), ("l4", 233)]
+    ("name", "images_s"), [("h200", 3085), ("h100", 2395), ("a100", 1178), ("l40s", 665), ("a10", 392), ("l4", 230)]
 )
 def test_assumed_speeds_match_the_counted_kernels(name: str, images_s: int) -> None:
     """Check the two fitted constants against the six predictions in docs/benchmarks.md, at 65.6 GFLOP an image."""

@@ -321,13 +321,13 @@ def plan_of(runs: RunsFolder, profile: str) -> Plan:
 def test_imagenet_on_h100s_needs_the_predicted_disk_space_and_cores(runs: RunsFolder) -> None:
     """Check disk space and CPU cores per GPU for ImageNet on H100s.
 
-    For BYOL on an H100, docs/benchmarks.md predicts 2,426 images/s, and the plan expects 0.85 of that. To load the
+    For BYOL on an H100, docs/benchmarks.md predicts 2,395 images/s, and the plan expects 0.85 of that. To load the
     images for one H100, BYOL needs 3.2 CPU cores, each of which prepares 660 images/s. SimCLR, which has no target
     network, processes a third more images; the plan reports the number of cores that SimCLR needs.
     """
     plan = plan_of(runs, "imagenet")
     byol = plan.runs[0].images_per_s
-    assert byol == pytest.approx(0.85 * 2426, rel=0.02)
+    assert byol == pytest.approx(0.85 * 2395, rel=0.02)
     original, *smaller = plan.dataset_footprints()
     assert original.dataset == "imagenet"
     assert original.cores_a_gpu == pytest.approx(4 / 3 * byol / 660, rel=0.02)

@@ -131,7 +131,7 @@ def test_a_run_gets_all_its_devices_at_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "gpus", "first", "total"), [("5b", 8, 51.2, 153.6), ("5b", 64, 7.2, 20.0), ("16", 8, 97.9, 293.7)]
+    ("table", "gpus", "first", "total"), [("5b", 8, 51.8, 155.5), ("5b", 64, 7.3, 20.3), ("16", 8, 98.9, 296.6)]
 )
 def test_a_first_whole_table_comes_after_about_a_third_of_the_time(
     tmp_path: Path, table: str, gpus: int, first: float, total: float

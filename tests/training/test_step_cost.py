@@ -29,7 +29,7 @@ ONCE_EAGER = {1: (3670, 346), 8: (12_529, 1064)}
 # target network. The exchange of gradients needs one more.
 COLLECTIVES = {1: 0, 8: 55 + 54 + 55 + 1}
 # 0.85 of the speeds that were calculated from the counts, as fractions of each GPU's peak in bfloat16
-COUNTED_FRACTIONS = {"a10": 0.175, "a100": 0.211, "l4": 0.106, "l40s": 0.103, "h100": 0.136, "h200": 0.174}
+COUNTED_FRACTIONS = {"a10": 0.173, "a100": 0.209, "l4": 0.105, "l40s": 0.102, "h100": 0.134, "h200": 0.173}
 
 
 def reckoned(*options: str) -> dict[str, Any]:
