@@ -55,13 +55,12 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
     first_column, *_ = columns
     axes = list_axes(table_spec)
     cells = table_spec.compared_cells
-    main_cells = [cell for cell in table_spec.cells if not cell.declared.is_extra_evaluation]
-    untrained = [cell for cell in main_cells if cell.is_untrained_baseline]
+    untrained = [cell for cell in table_spec.main_cells if cell.is_untrained_baseline]
     unvaried = [cell for cell in cells if axes and not cell.declared.trial]
     points = [point for cell in cells for point in _list_points(table_spec, cell)]
     points += [{"cell": cell.id, first_column: cell.labels.full} for cell in untrained]
     return SweepFigure(
-        caption=write_sweep_caption(table_spec, main_cells),
+        caption=write_sweep_caption(table_spec, table_spec.main_cells),
         notes=tuple(describe_unapplied_settings(table_spec)),
         metric=layout.metrics[0],
         metric_title=layout.metric_title(layout.metrics[0]),

@@ -42,11 +42,10 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
     columns = choose_label_columns(table_spec)
     first_column, *_ = columns
     cells = table_spec.compared_cells
-    main_cells = [cell for cell in table_spec.cells if not cell.declared.is_extra_evaluation]
-    untrained = [cell for cell in main_cells if cell.is_untrained_baseline]
+    untrained = [cell for cell in table_spec.main_cells if cell.is_untrained_baseline]
     untrained_rows: list[TableRow] = [{"cell": cell.id, first_column: cell.labels.full} for cell in untrained]
 
-    metrics_by_cell = {cell.id: _choose_metrics(table_spec, cell) for cell in main_cells}
+    metrics_by_cell = {cell.id: _choose_metrics(table_spec, cell) for cell in table_spec.main_cells}
     metrics = tuple(dict.fromkeys(chain.from_iterable(metrics_by_cell.values())))
 
     kind = "Sweep" if list_axes(table_spec) else "Experiment"
@@ -225,8 +224,7 @@ def _choose_metrics(table_spec: TableSpec, cell: Cell) -> tuple[str, ...]:
 
 def find_validation_metric(table_spec: TableSpec) -> str:
     """Return the metric by which the cells compete; empty if they have none, or different ones."""
-    main_cells = [cell for cell in table_spec.cells if not cell.declared.is_extra_evaluation]
-    metrics = {cell.validation_metric for cell in main_cells if _can_win(table_spec, cell)}
+    metrics = {cell.validation_metric for cell in table_spec.main_cells if _can_win(table_spec, cell)}
     return metrics.pop() if len(metrics) == 1 else ""
 
 
