@@ -89,7 +89,8 @@ def build_table(
     metrics = {cell_id: layout.group_metrics(group) for cell_id, (_, group) in layout.locate_cells().items()}
     frame = tabulate_results(table_spec, results, {UNTRAINED_CELL: layout.metrics, **metrics})
     hidden_cells = list_hidden_cells(table_spec, frame)
-    selection = select_winners(layout, table_spec, frame)
+    rival_rows = () if table_spec.experiment.is_packaged else list_rival_rows(table_spec)
+    selection = select_winners(layout, table_spec, frame, rival_rows)
     if selection and table_spec.experiment.display.shows_trials:
         layout = sort_trials(layout, selection.scores)
     measured = _add_scale(summarize_seeds(frame), table_spec)
@@ -108,7 +109,7 @@ def build_table(
         hidden_cells=hidden_cells,
         selection=selection,
         figure=lay_out_figure(layout, table_spec),
-        rival_rows=() if table_spec.experiment.is_packaged else list_rival_rows(table_spec),
+        rival_rows=rival_rows,
         scale_note=_describe_scale(layout, table_spec),
         fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,
         exported_commits=_list_exported_commits(cells.values(), results),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -10,7 +11,7 @@ from harness.config.experiment.cells import BEST_CELL
 from harness.reporting.frame import score_cells
 from harness.reporting.layouts.sweep_layout import find_validation_metric
 from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.winners import describe_edges, find_winners, list_rival_rows
+from harness.reporting.winners import describe_edges, find_winners
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -34,14 +35,16 @@ class Selection:
     edges: tuple[str, ...]
 
 
-def select_winners(layout: TableLayout, table_spec: TableSpec, frame: pd.DataFrame) -> Selection | None:
+def select_winners(
+    layout: TableLayout, table_spec: TableSpec, frame: pd.DataFrame, rival_rows: Sequence[str]
+) -> Selection | None:
     """Return None for a table in the paper's layout, and if the cells have no common validation metric."""
     metric = "" if layout.has_paper else find_validation_metric(table_spec)
     if not metric:
         return None
     scores = score_cells(table_spec, frame)
     winners = find_winners(table_spec, scores)
-    if list_rival_rows(table_spec) and not table_spec.experiment.is_packaged:
+    if rival_rows:
         winners.pop(BEST_CELL, None)
     winner_ids = {name: cell.id for name, cell in winners.items()}
     return Selection(metric=metric, scores=scores, winners=winner_ids, edges=tuple(describe_edges(table_spec, winners)))
