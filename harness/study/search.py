@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError
 from harness.planning.plan import ENDED_STATUSES
 from harness.planning.site import read_site
 from harness.reporting.baseline import find_baseline_cell
+from harness.reporting.requested import list_requested_cells
 from harness.reporting.winners import describe_edges, find_winners, read_scores
 from harness.specs.metric_names import shown_name
 from harness.study.search_descriptions import describe_grid, describe_search
@@ -139,7 +140,10 @@ def find_best_trials(experiment: Experiment, trials: TableSpec, results: Results
         has_scores = trials.experiment.display.shows_trials or all(cell.id in scores for cell in cells)
         if not (has_ended and has_scores):
             problem = f"the best trials of {trials.name} are not known until all its trials have ended"
-            raise ConfigError(problem, f"`harness run {trials.name} --profile {trials.profile}` runs them")
+            remedy = f"`harness run {trials.name} --profile {trials.profile}` runs them"
+            if cells[0].id not in list_requested_cells(trials):
+                remedy = f"to tune the paper's row {row} too, repeat the sweep without --method, --encoder and --name"
+            raise ConfigError(problem, remedy)
         if not math.isfinite(scores.get(leaders[row].id, math.nan)):
             raise ConfigError(f"no trial of {row} in '{trials.name}' has a result", "add --trials, or try other ranges")
     return BestTrials(experiment, trials, {row: leaders[row] for row in trials.swept_rows})

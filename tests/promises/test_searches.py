@@ -13,6 +13,7 @@ import harness
 from harness.cli import main
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.reading import saved_names
+from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.reporting.formats.markdown import render_markdown
 from harness.study.report import Report
@@ -208,6 +209,18 @@ def test_a_search_on_a_table_with_an_added_method_tunes_every_row() -> None:
     assert main(command) == 0
     tested = Study("a").results().query("experiment == 'a.best' and metric == 'linear.top1' and state == 'done'")
     assert {"BYOL", "SimCLR", "RAFT"} <= set(tested["method"])
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("executed")
+def test_a_grid_on_a_table_with_an_added_method_says_how_to_get_the_other_winners() -> None:
+    sweep = ["sweep", "1a", "--grid", "optimizer.base_lr=0.1,0.2"]
+    assert main([*sweep, "--method", "raft", "--name", "a"]) == 0
+    with pytest.raises(ConfigError, match="--method"):
+        Study("a.best").results()
+
+    assert main(sweep) == 0
+    assert {"BYOL", "SimCLR", "RAFT"} <= set(Study("a.best").results()["method"])
 
 
 @pytest.mark.slow
