@@ -1,6 +1,6 @@
 """Compare the speed of our data loader with that of others: `make bench-loader ARGS='FILE [--json FILE]'`.
 
-SAMPLE is a parquet file of JPEGs.
+FILE is a parquet file of JPEGs.
 
 Every data loader runs in a separate process, once on one core and once on all cores (bench/loader_peers.py). The
 loaders are measured in turn, so that other load on the machine affects all of them equally. Each result is the median
