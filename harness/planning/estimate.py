@@ -51,7 +51,7 @@ from harness.tracking.code_version import current_commit, name_files
 from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, list_code_copies
 from harness.tracking.run_index import read_index
 
-MOST_CPU_HOURS = 1000  # core-hours; more work runs on CPUs only on request
+MOST_CPU_HOURS = 500  # core-hours; more work runs on CPUs only on request
 NOTABLE_IDLE_HOURS = 1.0  # more threads are suggested only if they can save this much time
 NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
 
