@@ -12,6 +12,7 @@ from harness.config.experiment.options import (
     modify_experiment,
     use_default_seeds,
 )
+from harness.config.find_files import ACCEPTANCE_FILES
 from harness.config.saving import describe_differences, mention_earlier_version, read_if_valid, refuse_taken_name
 from harness.config.settings.profile import DEFAULT_PRECISION, choose_precision
 from harness.core.errors import ConfigError
@@ -64,6 +65,8 @@ class Builder:
         if options.runs.encoders or target.origin.kind == "file":
             experiment = use_training_data(experiment, profile)
         experiment = set_scale(experiment, profile)
+        if target.name in ACCEPTANCE_FILES and target.origin.kind == "file":
+            experiment = _separate_variant(experiment, target)
         if not experiment.is_packaged:
             experiment = _identify(experiment, target, profile, is_named=options.runs.name is not None)
         if not experiment.has_runs:
@@ -102,6 +105,16 @@ def set_scale(experiment: Experiment, profile: str) -> Experiment:
     # the precision replaces only bfloat16, which the runs of this profile may not use
     has_effect = expand_experiment(usual, profile).runs() != expand_experiment(chosen, profile).runs()
     return chosen if has_effect else usual
+
+
+def _separate_variant(experiment: Experiment, acceptance: Experiment) -> Experiment:
+    """Take an acceptance experiment's name and caption from a variant that changes more than seeds and precision."""
+    comparable = replace(experiment, seeds=acceptance.seeds, precision=acceptance.precision)
+    if describe_runs(comparable) == describe_runs(acceptance):
+        return experiment
+    if not experiment.origin.is_option("caption"):
+        experiment = experiment.with_display(caption="")
+    return experiment if experiment.origin.is_option("name") else replace(experiment, name="")
 
 
 def _identify(experiment: Experiment, target: Experiment, profile: str, *, is_named: bool) -> Experiment:

@@ -4,6 +4,7 @@ import csv
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -147,6 +148,36 @@ def test_the_name_of_an_acceptance_experiment_means_the_saved_seeds() -> None:
     Study("accept-deepmind", seeds=3, replace=True).report()
     (table_spec,) = Study("accept-deepmind").resolved.table_specs
     assert table_spec.seeds == (0, 1, 2)
+
+
+@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.parametrize("name", ACCEPTANCE_FILES)
+def test_only_the_published_recipe_has_the_name_and_caption_of_an_acceptance_experiment(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def resolve(**options: Any) -> tuple[str, str]:
+        (table_spec,) = Study(name, **options).resolved.table_specs
+        return table_spec.name, table_spec.experiment.display.caption
+
+    _, caption = resolve()
+    for options in ({"set": {"epochs": 50}}, {"grid": {"epochs": [50, 60]}}):
+        variant, variants_caption = resolve(**options)
+        assert variant != name
+        assert not variants_caption
+    assert resolve(set={"epochs": 50}, name="mine", caption="Mine") == ("mine", "Mine")
+    monkeypatch.setenv("HARNESS_PRECISION", "float32")
+    assert resolve(seeds=2) == (name, caption)
+
+
+@pytest.mark.usefixtures("own_checkout")
+def test_only_lightlys_benchmark_may_start_without_a_gpu() -> None:
+    assert {name for name in ACCEPTANCE_FILES if not Study(name).plan().needs_gpus} == {"accept-imagenette"}
+
+
+@pytest.mark.usefixtures("own_checkout")
+def test_a_cell_of_an_acceptance_experiment_names_the_command_that_runs_it(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["explain", "accept-deepmind:byol"]) == 2
+    assert "make accept-deepmind" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("name", ACCEPTANCE_FILES)

@@ -10,6 +10,7 @@ from harness.config.experiment.definition import Experiment, name_owner
 from harness.config.experiment.naming import complete_name
 from harness.config.experiment.options import use_default_seeds
 from harness.config.experiment.reading import saved_names
+from harness.config.find_files import ACCEPTANCE_FILES
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.planning.site import read_site
@@ -79,6 +80,8 @@ def resolve_cell(address: RunAddress, profile: str) -> TableSpec:
 def _find_experiment(name: str, profile: str) -> Experiment:
     if complete_name(name):
         return recall_experiment(name, profile)
+    if name in ACCEPTANCE_FILES:
+        raise ConfigError(f"{name} has not been run here", f"start it with `make {name}`")
     table_id = name.removeprefix("table")
     if table_id not in table_layout_ids():
         known = table_ids() + [saved.removeprefix("table") for saved in saved_names()]
