@@ -15,6 +15,7 @@ from unittest import mock
 import yaml
 
 from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.study.output.warnings import WARNINGS_FILE
 from harness.study.report import Report
 from tests.support.stress.cheap_runs import CheapRuns
 from tests.support.stress.stated_facts import check_stated_facts
@@ -172,6 +173,9 @@ class CommandModel:
     def _check_files(self, before: Files, named: Collection[Target]) -> None:
         after = read_files(self.workspace)
         for file in list_changed(before, after):
+            if file.name == WARNINGS_FILE:
+                _check_shared_warnings(before.get(file, b""), after.get(file, b""), named)
+                continue
             owner = find_owner(file, named)
             assert owner, f"the command has changed {file}, which belongs to no experiment that it names"
             if file in after and file.suffix == ".tex" and owner in self.definitions:
@@ -257,3 +261,10 @@ class CommandModel:
 
 def _without_display(saved: str) -> object:
     return {key: value for key, value in yaml.safe_load(saved).items() if key not in (*DISPLAY_OPTIONS, "best")}
+
+
+def _check_shared_warnings(before: bytes, after: bytes, named: Collection[Target]) -> None:
+    """Check that a report of several tables changes only their lines in the file that all such reports share."""
+    for line in set(before.decode().splitlines()) ^ set(after.decode().splitlines()):
+        subject = line.partition(":")[0]
+        assert any(target.name in subject for target in named), f"the command has changed another's warning: {line}"
