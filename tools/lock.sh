@@ -16,7 +16,9 @@ omit_packages() {
   sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$1" | xargs
 }
 
-resolve pyproject.toml --extra ffcv --extra postgres --extra transformers --output-file requirements.lock
+# httpcore2 2.19 cannot connect if a timeout exceeds 24 days, so a very large HF_HUB_ETAG_TIMEOUT would break downloads.
+resolve pyproject.toml --extra ffcv --extra postgres --extra transformers --constraint - \
+  --output-file requirements.lock <<<'httpcore2<2.19'
 
 locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
 read -ra left_out <<<"$(omit_packages "$locked")"
