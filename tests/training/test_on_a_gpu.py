@@ -3,6 +3,7 @@
 import itertools
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -64,7 +65,8 @@ def test_several_arrays_are_copied_in_one_transfer() -> None:
 def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[TrainingState, list[float]]:
     """Return a pretraining's state after some updates, and the losses of these updates."""
     state = initial_state(spec, device)
-    first, second = (view.to(device).split(8) for view in noise_views(8 * updates))
+    dtype = torch.float64 if spec.precision == "float64" else torch.float32
+    first, second = (view.to(device, dtype).split(8) for view in noise_views(8 * updates))
     losses = []
     for step in range(updates):
         loss, _ = train_step(state, [(first[step], second[step])])
@@ -79,7 +81,11 @@ def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple
 @pytest.mark.parametrize("name", soak_except(SPECS, "byol", "simclr", "raft", "least squares"))
 def test_updates_equal_those_on_the_cpu(name: str) -> None:
     """Check that every kind of pretraining gives the same numbers on a GPU as on the CPU."""
-    (state, losses), (expected, expected_losses) = (trained(SPECS[name], each) for each in (GPU, CPU))
+    spec = SPECS[name]
+    # A bias before a batch norm has a gradient of 0. In float32, Adam turns its rounding error into a whole step.
+    if spec.optimizer.name == "adam":
+        spec = replace(spec, precision="float64")
+    (state, losses), (expected, expected_losses) = (trained(spec, each) for each in (GPU, CPU))
     assert losses == pytest.approx(expected_losses, rel=1e-5)
     for network, other in zip(state.networks, expected.networks, strict=True):
         for key, value in other.state_dict().items():
