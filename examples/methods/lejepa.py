@@ -43,9 +43,9 @@ class LeJEPA(Method):
 
     def draw_directions(self, like):
         """Return random unit vectors as columns, resampled at each step and identical in all processes."""
-        generator = torch.Generator(like.device).manual_seed(self.seed * self.total + self.step)
-        noise = torch.randn(like.shape[-1], self.slices, generator=generator, device=like.device, dtype=like.dtype)
-        return F.normalize(noise, dim=0)
+        generator = torch.Generator().manual_seed(self.seed * self.total + self.step)  # a GPU would draw other numbers
+        noise = torch.randn(like.shape[-1], self.slices, generator=generator, dtype=like.dtype, pin_memory=like.is_cuda)
+        return F.normalize(noise.to(like.device, non_blocking=True), dim=0)
 
     def test_normality(self, slices):
         """Return the mean Epps-Pulley statistic: N times the integral of |E exp(itx) - phi|^2 phi over t."""

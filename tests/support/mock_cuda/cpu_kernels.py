@@ -129,7 +129,8 @@ def execute_operator(operator: Any, kernel: Any, keys: Any, /, *arguments: Any, 
     cpu_options = {}
     generator = options.get("generator")
     if generator is not None and generator.device.type == "cuda":  # the dry run advances it, and refuses any other
-        cpu_options["generator"] = torch.Generator().manual_seed(generator.initial_seed() + generator.get_offset())
+        seed = generator.initial_seed() + generator.get_offset()
+        cpu_options["generator"] = torch.Generator().manual_seed(seed ^ 1)  # a GPU's numbers differ from the CPU's
 
     reads_result = READS_RESULT.match(name) or has_mask(name, arguments)
     if reads_result or is_pageable_upload(name, arguments):
