@@ -196,6 +196,8 @@ def test_the_page_on_imagenette_claims_only_the_recorded_results() -> None:
     claimed = re.findall(r"^\| [A-Z][\w ]+ \| (\d+\.\d) \|", page, re.MULTILINE)
     assert claimed
     assert claimed == [f"{value:.1f}" for value in top1]
+    byol, simclr, _untrained = claimed
+    assert mentions(read_rows(CHECKOUT / "README.md"), byol, simclr)
 
 
 def test_the_page_on_imagenette_has_every_recorded_value_of_the_knn_monitor() -> None:
@@ -216,7 +218,6 @@ def test_the_recorded_conv4_run_is_within_its_margin_of_the_published_result() -
     top1 = results[results.metric == "linear.top1"].set_index("cell").value
     assert abs(top1["simclr_variant"] - 60.43) < 1.5
     assert mentions(read_rows(RESULTS / "README.md"), *(f"{value:.2f}" for value in top1))
-    assert mentions(read_rows(CHECKOUT / "README.md"), f"{top1['simclr_variant']:.2f}")
 
 
 def test_the_recorded_simclr_losses_are_within_their_margin_of_the_published_log() -> None:
