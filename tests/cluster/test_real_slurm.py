@@ -239,8 +239,8 @@ def end_allocation(slurm: RealSlurm, job: str, number: int, end: Callable[[], ob
     end()
     slurm.wait_until(job, lambda: slurm.query(job, "State") not in ("RUNNING", "COMPLETING"))
     state = slurm.query(job, "State")
-    if state == "PENDING":
-        slurm.control("on", "login", "root", f"scontrol update JobId={job} TimeLimit=1:00:00 StartTime=now")
+    if state == "PENDING":  # SLURM delays its start, because a node would refuse it while its credential is revoked
+        slurm.control("on", "login", "root", f"scontrol update JobId={job} TimeLimit=1:00:00")
     return state
 
 
@@ -327,7 +327,9 @@ def test_a_sites_template_with_srun_uses_both_nodes_and_resumes_after_a_cancella
 ) -> None:
     """Start four copies of make. Another step of the job must outlive the command."""
     table = shrink("srun make table5b PROFILE=imagenet CELL=byol HARNESS_HOME=/shared/own CUDA_VISIBLE_DEVICES=")
-    script = f"srun --overlap --nodes=1 --ntasks=1 sleep 1000 & {table} && kill -0 $! && echo still sleeping"
+    other_step = "srun --overlap --nodes=1 --ntasks=1 sleep 1000"
+    wait_for_it = "until squeue --steps | grep -q sleep; do sleep 1; done"  # or the table's step takes all memory first
+    script = f"{other_step} & {wait_for_it}; {table} && kill -0 $! && echo still sleeping"
     command = f"sbatch --nodes=2 --ntasks-per-node=2 --wrap={shlex.quote(script)}"
     cancelled = slurm.submit(command)
     pause_workers(slurm, cancelled, "own")

@@ -63,7 +63,8 @@ class RealSlurm:
 
     def wait_until(self, job: str, condition: Callable[[], object]) -> None:
         while not condition():
-            assert self.query(job, "State") in ACTIVE_STATES or condition(), self.log(job)
+            state = self.query(job, "State")
+            assert state in ACTIVE_STATES or condition(), f"job {job} is {state}:\n{self.log(job)}"
             time.sleep(1)
 
     def finish(self, job: str, state: str = "COMPLETED") -> str:
