@@ -1,4 +1,4 @@
-"""Build the experiment that options make of one target: give it its inputs, profile, name and display, and check it."""
+"""Build the experiment that options make of one target, with its inputs, profile and name, and expand it into runs."""
 
 from dataclasses import dataclass, replace
 
@@ -22,10 +22,12 @@ from harness.study.encoders.evaluating import use_training_data
 from harness.study.inputs import Importer
 from harness.study.kept_values import warn_of_kept_values
 from harness.study.table_options import (
+    check_stated_options,
     drop_inherited_captions,
+    drop_unfit_options,
+    inherit_options,
     mention_ambiguous_labels,
     mention_lost_options,
-    settle_options,
 )
 
 
@@ -72,9 +74,21 @@ class Builder:
         if not experiment.has_runs:
             return Built(target, experiment)
 
-        # How to show it. Only the runs can tell which table options fit.
+        # How to show it.
         saved = self._read_namesake(experiment)
-        experiment, table_spec = settle_options(experiment, saved, profile, replaces=self.replaces)
+        if saved:
+            experiment = inherit_options(experiment, saved, replaces=self.replaces)
+
+        # The central step: each cell and seed becomes the specs of its runs.
+        table_spec = expand_experiment(experiment, profile)
+
+        # Only the runs can tell which table options fit.
+        fitting = drop_unfit_options(experiment, table_spec)
+        if fitting != experiment:
+            if saved and not self.replaces:
+                _check_saved_options(saved, profile)
+            experiment = fitting
+            table_spec = expand_experiment(experiment, profile)  # the same runs, without the dropped labels
         if not experiment.is_packaged:
             _check_batches(table_spec)
         if not self.only_runs:
@@ -138,6 +152,12 @@ def _identify(experiment: Experiment, target: Experiment, profile: str, *, is_na
     if has_outdated_name or not experiment.name:
         return replace(experiment, name=choose_default_name(experiment))
     return experiment
+
+
+def _check_saved_options(saved: Experiment, profile: str) -> None:
+    """Raise ConfigError for a mistake in the table options of a hand-edited file, which would fail the report."""
+    stated = saved.mark_options_as_new(vars(saved.display))
+    check_stated_options(stated, expand_experiment(stated, profile))
 
 
 def _check_batches(table_spec: TableSpec) -> None:

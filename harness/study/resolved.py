@@ -25,7 +25,7 @@ from harness.reporting.requested import list_requested_cells
 from harness.specs.datasets import assume_datasets
 from harness.study.search import BestTrials, find_best_trials
 from harness.study.sharing.sources import Source
-from harness.study.table_options import fit_options
+from harness.study.table_options import drop_unfit_options
 from harness.tracking.results import Results
 
 FINDINGS_SEEDS = 3  # even where the paper's table has only one
@@ -194,8 +194,10 @@ class ResolvedStudy:
             if known.name == name and known.experiment.row_combinations == best.row_combinations:
                 return known
         # whether an option fits depends on the winners, so none counts as stated, which would stop the command
-        _, table_spec = fit_options(best.declare_table().with_origin(new_options=()), self.profile)
-        return table_spec
+        final = best.declare_table().with_origin(new_options=())
+        table_spec = expand_experiment(final, self.profile)
+        fitting = drop_unfit_options(final, table_spec)
+        return table_spec if fitting == final else expand_experiment(fitting, self.profile)
 
     def without_unnamed_trials(self) -> ResolvedStudy:
         """Return a copy in which NAME.best does not also request NAME; raise ConfigError if there is no such table."""

@@ -4,8 +4,8 @@ An option that the user has just typed or written is refused if it does not fit 
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 
-from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL
 from harness.config.experiment.copies import read_originals
@@ -21,19 +21,6 @@ from harness.reporting.layouts.added_metrics import check_added_metrics
 from harness.reporting.layouts.experiment_layout import build_layout
 
 
-def settle_options(
-    experiment: Experiment, saved: Experiment | None, profile: str, *, replaces: bool
-) -> tuple[Experiment, TableSpec]:
-    """Return an experiment with the table options that it inherits from `saved` and that fit, and its runs."""
-    if saved is None:
-        return fit_options(experiment, profile)
-    inheriting = _inherit_options(experiment, saved, replaces=replaces)
-    fitted, table_spec = fit_options(inheriting, profile)
-    if fitted != inheriting and not replaces:  # a mistake in a hand-edited file would fail the report
-        fit_options(saved.mark_options_as_new(vars(saved.display)), profile)
-    return fitted, table_spec
-
-
 def drop_inherited_captions(experiment: Experiment) -> Experiment:
     """Keep only the captions that the user states, because a caption describes the runs that it was written for."""
     inherited = {"caption", "best.caption"}.difference(experiment.origin.new_options)
@@ -41,7 +28,7 @@ def drop_inherited_captions(experiment: Experiment) -> Experiment:
     return experiment.with_only_options({key: value for key, value in options.items() if key not in inherited})
 
 
-def _inherit_options(experiment: Experiment, saved: Experiment, *, replaces: bool) -> Experiment:
+def inherit_options(experiment: Experiment, saved: Experiment, *, replaces: bool) -> Experiment:
     """Give an experiment the table options that are saved under its name, except for those that the user states."""
     if replaces and has_edited_file(experiment):  # the user may have deleted an option there
         return experiment
@@ -62,7 +49,7 @@ def _list_lasting_options(saved: Experiment, experiment: Experiment) -> dict[str
     new_rows = {experiment.recipe, *experiment.methods, *experiment.encoders} - saved_rows
     outdated = {"caption", *(f"labels.{short_name(row)}" for row in new_rows)}
     outdated |= {f"best.{key}" for key in outdated}
-    # The final table depends on results, so `fit_options` sees it only after saving, and cannot clean up the file.
+    # The final table depends on results, so its options are checked only after saving, too late to clean the file.
     removed = _list_row_names(saved) - _list_row_names(experiment)
     outdated |= {f"best.labels.{row}" for row in removed}
     if saved.display.best.get("baseline") in removed:
@@ -77,21 +64,28 @@ def _list_row_names(experiment: Experiment) -> set[str]:
     return {short_name(row) for row in (*experiment.methods, *experiment.encoders)}
 
 
-def fit_options(experiment: Experiment, profile: str) -> tuple[Experiment, TableSpec]:
-    """Return an experiment without the inherited options that do not fit its table, and its runs."""
-    while True:
-        table_spec = expand_experiment(experiment, profile)
-        try:
-            _check_options(experiment, table_spec)
-        except ExperimentError as error:
-            options = experiment.display.flatten()
-            key = error.key if error.key in options else error.key.partition(".")[0]
-            if key not in options or key in experiment.origin.new_options:
-                raise
-            del options[key]
-            experiment = experiment.with_only_options(options)
-        else:
-            return experiment, table_spec
+def drop_unfit_options(experiment: Experiment, table_spec: TableSpec) -> Experiment:
+    """Return an experiment without the inherited options that do not fit its table; `table_spec` has its runs.
+
+    Raises ConfigError if an option that the user has just stated does not fit.
+    """
+    try:
+        _check_options(experiment, table_spec)
+    except ExperimentError as error:
+        options = experiment.display.flatten()
+        key = error.key if error.key in options else error.key.partition(".")[0]
+        if key not in options or key in experiment.origin.new_options:
+            raise
+        del options[key]
+    else:
+        return experiment
+    rest = experiment.with_only_options(options)
+    return drop_unfit_options(rest, replace(table_spec, experiment=rest.as_sweep()).relabel())
+
+
+def check_stated_options(experiment: Experiment, table_spec: TableSpec) -> None:
+    """Raise ConfigError if an option that the user has just stated does not fit the table."""
+    drop_unfit_options(experiment, table_spec)
 
 
 def _check_options(experiment: Experiment, table_spec: TableSpec) -> None:
