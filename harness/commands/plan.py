@@ -17,7 +17,6 @@ from harness.config.experiment.writing import format_yaml, to_file_content
 from harness.config.settings.profile import PRECISION_VARIABLE
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
-from harness.planning.cost import MOST_IMAGES_S_WITHOUT_FFCV, SPEED_WITHOUT_FFCV
 from harness.planning.estimate import Estimate, count_finished, expected_speeds, format_hours
 from harness.planning.gpus import find_fewest_gpus
 from harness.planning.oversized import OversizedCells
@@ -154,9 +153,6 @@ def _print_datasets(plan: Plan) -> None:
     print_line("")
     print_table(table)
     print_line(f"this plan assumes {speeds.cores_a_gpu} cores per GPU (HARNESS_THREADS)")
-    if not speeds.has_ffcv:
-        speed = f"{SPEED_WITHOUT_FFCV:.0%} speed, and at most {MOST_IMAGES_S_WITHOUT_FFCV:,} per second and GPU"
-        print_line(f"FFCV is not installed here, so images load at {speed} (docs/install.md)")
 
 
 def _print_runs(plan: Plan) -> None:

@@ -2,6 +2,7 @@
 
 A spec computes its FLOPs and bytes from per-network counts (`read_network_costs`). The time follows from a speed,
 which is measured from the records of earlier runs if there are any (`measured_speeds`), and otherwise assumed.
+Assumed speeds are those with FFCV, whether or not it is installed.
 """
 
 import hashlib
@@ -55,8 +56,6 @@ UNMEASURED_SLOWDOWN = 2
 # MEASURED: a core of an AMD EPYC with bfloat16 instructions. On two cores, a step of BYOL in `make accept-imagenette`
 # took 3.5 s.
 RESNET18_CPU_BFLOAT16_TFLOPS = 0.35
-SPEED_WITHOUT_FFCV = 0.88  # MEASURED: loader throughput on one and two cores, relative to FFCV (docs/benchmarks.md)
-MOST_IMAGES_S_WITHOUT_FFCV = 4000  # ASSUMED: two thirds of what the GIL allows, because training needs it too
 # A core's time to decode and crop a JPEG file. This line fits the measurements of ImageNet in experiments/costs.yaml.
 DECODING_S_AN_IMAGE = 0.26e-3
 DECODING_S_A_BYTE = 11.1e-9
@@ -87,7 +86,6 @@ class MachineSpeeds:
     machine: Machine
     measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
     cores_a_gpu: int = DEFAULT_CORES_A_GPU
-    has_ffcv: bool = True
     has_bfloat16_cpu: bool = False
 
     def speed(self, shape: WorkloadShape) -> Speed:
@@ -174,8 +172,6 @@ def _estimate_steps(spec: RunSpec, work: Workload, others: Mapping[str, Spec], s
     loader_hours = 0.0
     if spec.data.store != "raw":
         images_s = speeds.cores_a_gpu / predict_decoding_s(spec.data.dataset)
-        if not speeds.has_ffcv:
-            images_s = min(SPEED_WITHOUT_FFCV * images_s, MOST_IMAGES_S_WITHOUT_FFCV)
         loader_hours = training.decoded_images / (images_s * 3600)
     if speed.runs:  # it was measured with more cores
         return replace(cost, device_hours=max(hours, loader_hours), host_hours=min(host_hours, hours))

@@ -165,9 +165,8 @@ def plan_runs(
         machine = _find_real_machine(site)
     speeds = measured_speeds(site.store, machine) if measured else {}
     cores = site.threads or DEFAULT_CORES_A_GPU
-    has_ffcv = find_spec("ffcv") is not None
     has_bfloat16 = site.is_local and has_bfloat16_cpu()
-    plan = make_plan(table_specs, site.store, MachineSpeeds(machine, speeds, cores, has_ffcv, has_bfloat16))
+    plan = make_plan(table_specs, site.store, MachineSpeeds(machine, speeds, cores, has_bfloat16))
     warn_of_unreadable_records(plan.runs, site)
     return plan
 
@@ -212,6 +211,13 @@ def warn_of_unreadable_records(runs: Sequence[NeededRun], site: Site) -> None:
     site.store.read_all([run.key for run in runs if run.status == "unreadable"], print_notice)
 
 
+def warn_of_missing_ffcv(plan: Plan) -> None:
+    """Warn if the missing runs would decode JPEG files without FFCV, which every estimate assumes."""
+    if plan.decodes_jpegs and find_spec("ffcv") is None:
+        problem = "FFCV is not installed, so images will load more slowly than the estimate assumes"
+        print_notice(f"{problem}; `make setup` installs it (docs/install.md)")
+
+
 def count_finished(runs: Sequence[PlannedRun]) -> int:
     return sum(run.finished for run in runs)
 
@@ -226,8 +232,6 @@ def announce_work(plan: Plan, say: Say) -> None:
     """Print how many runs a command is about to start, and the estimated time."""
     say(_describe_runs(plan))
     say(_describe_time(plan))
-    if plan.decodes_jpegs and not plan.speeds.has_ffcv:
-        say("FFCV is not installed, so JPEG decoding will be slower; install it with `make setup`")
     schedule = simulate_schedule(plan.missing)
     if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
         say(_describe_disk(schedule))

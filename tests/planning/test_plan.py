@@ -1,7 +1,6 @@
 """Check a plan: the status and order of its runs, what its tables share, and what its images need."""
 
 import json
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from dataclasses import asdict, replace
@@ -21,14 +20,7 @@ from harness.config.experiment.built_in import read_table, table_ids
 from harness.core.from_dict import from_dict
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.progress_file import RunProgress
-from harness.planning.cost import (
-    MOST_IMAGES_S_WITHOUT_FFCV,
-    SPEED_WITHOUT_FFCV,
-    MachineSpeeds,
-    estimate_cost,
-    predict_decoding_s,
-    read_network_costs,
-)
+from harness.planning.cost import MachineSpeeds, estimate_cost, predict_decoding_s, read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan, read_status, total_device_hours
 from harness.planning.simulation import kept_disk_bytes, simulate_schedule
@@ -337,31 +329,25 @@ def test_imagenet_on_h100s_needs_the_predicted_disk_space_and_cores(runs: RunsFo
     assert (disks, cores) == (sorted(disks, reverse=True), sorted(cores, reverse=True))
 
 
-def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
+def test_a_plan_without_ffcv_is_the_same_but_for_one_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
-    cores = []
+    printed = []
     for installed in ({"ffcv": True}, {}):
         monkeypatch.setattr("harness.planning.estimate.find_spec", installed.get)
-        assert main(["plan", "5b", "--profile", "imagenet", "--seeds", "1", "--gpu", "h100", "--details"]) == 0
-        printed = capsys.readouterr().out
-        assert ("FFCV" in printed) == (not installed)
-        cores.append(float(re.findall(r"imagenet-500px +\d+ +([\d.]+)", printed)[0]))
-    assert cores[0] / cores[1] == pytest.approx(SPEED_WITHOUT_FFCV, rel=0.03)
+        assert main(["plan", "accept-imagenette", "--gpu", "a100", "--details", "--runs"]) == 0
+        printed.append(capsys.readouterr())
+    with_ffcv, without = printed
+    assert without.out == with_ffcv.out
+    (warning,) = set(without.err.splitlines()) - set(with_ffcv.err.splitlines())
+    assert mentions(warning, "FFCV", "make setup")
 
 
-def test_without_ffcv_more_cores_help_only_up_to_a_limit(runs: RunsFolder) -> None:
+def test_loading_is_as_much_faster_as_there_are_more_cores(runs: RunsFolder) -> None:
     usual = plan_of(runs, "imagenet")
-
-    def load_images_s(cores: int, has_ffcv: bool) -> float:
-        speeds = MachineSpeeds(usual.speeds.machine, cores_a_gpu=cores, has_ffcv=has_ffcv)
-        run = make_plan(usual.table_specs, runs, speeds).runs[0]
-        return run.spec.decoded_images / (3600 * run.cost.loader_hours)
-
-    assert load_images_s(2, False) == pytest.approx(SPEED_WITHOUT_FFCV * load_images_s(2, True))
-    assert load_images_s(64, False) == pytest.approx(MOST_IMAGES_S_WITHOUT_FFCV)
-    assert load_images_s(64, True) == pytest.approx(32 * load_images_s(2, True))
+    few, many = (make_plan(usual.table_specs, runs, replace(usual.speeds, cores_a_gpu=cores)) for cores in (2, 64))
+    assert few.runs[0].cost.loader_hours == pytest.approx(32 * many.runs[0].cost.loader_hours)
 
 
 def test_large_photographs_cost_decoding_time_until_their_prepared_file_says_otherwise(

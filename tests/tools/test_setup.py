@@ -20,7 +20,7 @@ from packaging.utils import canonicalize_name
 
 from harness import Study
 from harness.core.lease import hold_packages
-from harness.planning.estimate import announce_work
+from harness.study.run_warnings import warn_of_plan
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 
@@ -375,9 +375,19 @@ def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Pat
     assert "SEEDS" in ended.stderr
 
 
-def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr("harness.planning.estimate.find_spec", lambda _name: None)
     for target, is_said in (("table5b", False), ("table4a", True)):
-        said: list[str] = []
-        announce_work(Study(target).plan().plan, said.append)
-        assert any("FFCV" in line for line in said) == is_said
+        study = Study(target, seeds=1)
+        plan = study.plan().plan
+        capsys.readouterr()
+        warn_of_plan(plan, study.resolved.site, starts_now=True)
+        assert ("FFCV" in capsys.readouterr().err) == is_said
+
+
+def test_the_walkthrough_installs_ffcv_before_it_uses_a_gpu(tmp_path: Path) -> None:
+    before_the_gpu = (CHECKOUT / "docs" / "walkthrough.md").read_text().partition("--gpu")[0]
+    (target,) = re.findall(r"`make (\w+)`", before_the_gpu)
+    assert installs_ffcv(tmp_path, target)

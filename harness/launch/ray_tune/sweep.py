@@ -84,7 +84,7 @@ def execute_plan(
     check_imported_encoders(plan, site.store)
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address) as dashboard:
         nodes, faulty = _find_usable_nodes(site, folder, say)
-        expects_ffcv = plan.speeds.has_ffcv and plan.decodes_jpegs and not site.is_local
+        expects_ffcv = plan.decodes_jpegs and not site.is_local
         if expects_ffcv and (lacking := find_nodes_without_ffcv(list_nodes().keys() - set(faulty))):
             say(f"FFCV cannot be imported on {name_hosts(lacking)}, so images load more slowly than planned")
         claims = Claims(plan, folder)
