@@ -166,7 +166,8 @@ def _print_runs(plan: Plan) -> None:
     table.columns[0].overflow = "fold"
     for run in plan.runs:
         cost = run.cost
-        numbers = [f"{cost.flops / 1e15:.3g}", format_hours(cost.device_hours), f"{cost.disk_bytes / 1e6:.0f}"]
+        hours = format_hours(cost.device_hours + run.compile_hours)
+        numbers = [f"{cost.flops / 1e15:.3g}", hours, f"{cost.disk_bytes / 1e6:.0f}"]
         if machine.memory_gb:
             gpus, gigabytes = find_fewest_gpus(plan, run, machine.memory_gb)
             numbers.append(f"{gpus} x {gigabytes:.0f} GB")
@@ -264,6 +265,7 @@ def _run_json(run: PlannedRun, plan: Plan) -> dict[str, Any]:
         "state": run.status,
         "flops": run.cost.flops,
         "gpu_hours": run.cost.device_hours,
+        "compile_hours": run.compile_hours,
         "disk_bytes": run.cost.disk_bytes,
         "fits_on_gpus": gpus,
         "gpu_memory_gb": gigabytes,

@@ -20,6 +20,7 @@ from harness.core.files import read_file
 from harness.core.parallel_map import usable_cores
 from harness.core.paths import display_path
 from harness.core.text import Say, format_bytes, pluralize, print_notice, shorten_hashes
+from harness.planning.compile_time import add_compile_time
 from harness.planning.cost import (
     DEFAULT_CORES_A_GPU,
     UNMEASURED_SLOWDOWN,
@@ -168,7 +169,7 @@ def plan_runs(
     has_bfloat16 = site.is_local and has_bfloat16_cpu()
     plan = make_plan(table_specs, site.store, MachineSpeeds(machine, speeds, cores, has_bfloat16))
     warn_of_unreadable_records(plan.runs, site)
-    return plan
+    return add_compile_time(plan, site.compiles)
 
 
 def _find_real_machine(site: Site) -> Machine:
@@ -183,7 +184,7 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
         return plan
     speeds = replace(plan.speeds, machine=machine, measured=measured_speeds(site.store, machine))
     runs = tuple(replace(run, cost=run.estimate_cost(plan.specs, speeds)) for run in plan.runs)
-    return replace(plan, runs=runs, speeds=speeds)
+    return add_compile_time(replace(plan, runs=runs, speeds=speeds), site.compiles)
 
 
 def warn_of_changed_code(runs: Sequence[NeededRun]) -> None:

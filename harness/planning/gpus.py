@@ -41,7 +41,7 @@ FEWEST_IMAGES_A_GPU = 32
 # An A100 computes a smaller step or forward pass in under 50 ms, so more GPUs would be limited by host overhead.
 SMALL_UPDATE_FLOPS = 1e12
 SMALL_PASS_FLOPS = 3e12
-# The approximate compilation time. Runs that are estimated to be shorter on the reference GPU are not compiled.
+# Runs that are estimated to be shorter on the reference GPU would not win back the time for compiling.
 COMPILED_FROM_MINUTES = 2
 MOST_GPUS = 512  # per run, when planning without a cluster
 STARTED_FOLDER = "started"  # in HARNESS_HOME; lists the runs that were missing when a plan first started on N GPUs
@@ -99,7 +99,7 @@ def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[s
         check_no_bfloat16(plan.missing)
     memory_gb = gpus.memory_gb or plan.speeds.machine.memory_gb
     counts = _choose_worker_counts(plan, site, gpus, memory_gb)
-    hours = _predict_reference_hours(plan.missing, plan)
+    compiles = choose_compilation(plan, site.compiles)
 
     resources = {}
     for run in plan.missing:
@@ -109,11 +109,18 @@ def _predict_for_whole_runs(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[s
             share = site.gpu_share
         cpus = max(1, int(share * (site.threads or gpus.cores_per_gpu)))
         recomputes = run.spec.is_pretraining and not _fits(plan, run, workers, memory_gb, recomputes=False)
-        compiles = site.compiles
-        if compiles is None and 60 * hours[run.key] < COMPILED_FROM_MINUTES:
-            compiles = False
-        resources[run.key] = Resources(workers=workers, cpus=cpus, gpu=share, recomputes=recomputes, compiles=compiles)
+        resources[run.key] = Resources(
+            workers=workers, cpus=cpus, gpu=share, recomputes=recomputes, compiles=compiles[run.key]
+        )
     return resources
+
+
+def choose_compilation(plan: Plan, requested: bool | None) -> dict[str, bool | None]:
+    """Return `Resources.compiles` for each missing run on a GPU, by key; `requested` is `Site.compiles`."""
+    if requested is not None:
+        return {run.key: requested for run in plan.missing}
+    hours = _predict_reference_hours(plan.missing, plan)
+    return {key: False if 60 * hours[key] < COMPILED_FROM_MINUTES else None for key in hours}
 
 
 def _predict_reference_hours(runs: Sequence[PlannedRun], plan: Plan) -> dict[str, float]:

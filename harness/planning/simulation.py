@@ -101,7 +101,7 @@ def simulate_schedule(
             job = free.index(max(free))
             free[job] -= assigned[place].workers
             starts[run.key] = now
-            ends[run.key] = now + run.fraction_left * predict_run_hours(run, assigned[place])
+            ends[run.key] = now + run.compile_hours + run.fraction_left * predict_run_hours(run, assigned[place])
             heapq.heappush(running, (ends[run.key], place, job))
 
         now, place, job = heapq.heappop(running)

@@ -98,7 +98,7 @@ def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monk
         assert sum(one[f"beyond_{unit}"] for one in data["tables"]) == pytest.approx(data[unit])
     assert sum(one["beyond_kept_bytes"] for one in data["tables"]) == data["disk"]["kept_bytes"]
     assert data["disk"]["kept_bytes"] < data["disk"]["peak_bytes"]
-    assert sum(run["gpu_hours"] for run in data["runs"]) == pytest.approx(data["gpu_hours"])
+    assert sum(run["gpu_hours"] + run["compile_hours"] for run in data["runs"]) == pytest.approx(data["gpu_hours"])
     assert data["pretrainings"] + data["evaluations"] == len(data["runs"]) == data["done"] + data["to_run"]
     cluster = data["cluster"]
     assert cluster["runs"] == data["to_run"]

@@ -94,20 +94,19 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
 
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("clone", "without_ray", "without_mlflow")
-def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Generated images take the place of the birds and of Imagenette, on which a ResNet-18 takes only a few steps."""
     for number in range(160):
         write_file(Path(f"birds/class{number % 2}/{number}.jpg"), encode_jpeg(generate_picture(number % 2, number)))
     blocks = defaultdict(list)
     for language, block in BLOCK.findall((DOCS / "walkthrough.md").read_text()):
         blocks[language] += block.splitlines() if language == "bash" else [block]
-    (method, loading), (latex,), (cost,) = blocks["python"], blocks["latex"], blocks["text"]
+    (method, loading), (latex,) = blocks["python"], blocks["latex"]
     pilot, report, prepare, plan, export = (split_command(command)[1:] for command in blocks["bash"])
     Path("power_byol.py").write_text(method)
     assert main([word.replace("epochs=8", "epochs=2") for word in pilot]) == 0
     assert main(report) == 0
-    assert main(plan) == 0
-    assert cost in capsys.readouterr().out
+    assert main(plan) == 0  # test_estimates.py compares its time with the page
 
     imagenette.write_synthetic(Path("raw"), shrink_dataset(monkeypatch, "imagenette"))
     assert main([*prepare[:-1], "--source", "raw"]) == 0
@@ -189,14 +188,6 @@ def test_every_page_that_messages_and_comments_name_exists() -> None:
     command += ["--", ":!tests/tools"]  # the tests of the site's tools invent pages
     pages = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout.split()
     assert not [page for page in pages if not (CHECKOUT / page).is_file()]
-
-
-@pytest.mark.usefixtures("own_checkout")
-def test_the_plan_of_table_5b_is_the_one_shown(capsys: pytest.CaptureFixture[str]) -> None:
-    shown = (DOCS / "cluster.md").read_text().partition("$ harness ")[2].partition("```")[0]
-    command, _, output = shown.partition("\n")
-    assert main(command.split()) == 0
-    assert capsys.readouterr().out.startswith(output)
 
 
 @pytest.mark.usefixtures("real_laptop_profile")

@@ -6,6 +6,7 @@ from pathlib import Path
 from harness.config.expansion.expand import expand_table
 from harness.config.experiment.built_in import read_table, table_ids
 from harness.core.paths import project_root
+from harness.planning.compile_time import add_compile_time
 from harness.planning.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
 from harness.planning.machines import read_machines
 from harness.planning.plan import make_plan, total_device_hours
@@ -50,7 +51,7 @@ def compose_catalogue() -> str:
     with tempfile.TemporaryDirectory() as empty:
         for table in table_ids():
             table_spec = expand_table(table, "imagenet")
-            runs = make_plan([table_spec], RunsFolder(Path(empty)), speeds).runs
+            runs = add_compile_time(make_plan([table_spec], RunsFolder(Path(empty)), speeds)).runs
             all_runs.update({run.key: run for run in runs})
             if is_byol_table(table):
                 byol_runs.update({run.key: run for run in runs})
