@@ -205,11 +205,12 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
         "shared": plan.runs_saved_by_sharing,
         "done": count_finished(plan.runs),
         "to_run": len(plan.missing),
-        "gpu_hours": total_device_hours(plan.missing),
+        "reruns": {"to_run": len(estimate.later_runs), "gpu_hours": total_device_hours(estimate.later_runs)},
+        "gpu_hours": estimate.device_hours,
         "first_table_hours": estimate.first_table_hours,
         "notes": estimate.notes,
         "disk": {
-            "kept_bytes": kept_disk_bytes(estimate.todo),
+            "kept_bytes": kept_disk_bytes(estimate.whole_plan.missing),
             "peak_bytes": estimate.schedule.peak_disk_bytes,
         },
         "tables": list(describe_tables(plan)),
@@ -247,7 +248,7 @@ def _cluster_json(estimate: Estimate) -> dict[str, Any]:
     return {
         "gpus": estimate.gpus,
         "gpus_of_oversized_cells": {address: need if math.isfinite(need) else None for address, need in needs.items()},
-        "gpus_of_runs": {key: resources.workers for key, resources in estimate.resources.items()},
+        "gpus_of_runs": {run.key: estimate.resources[run.key].workers for run in estimate.todo},
         "runs": len(estimate.todo),
         "wall_hours": estimate.wall_hours,
         "busy_fraction": estimate.schedule.busy_fraction,

@@ -192,7 +192,8 @@ def _print_job_plan(study: ResolvedStudy, estimate: Estimate, job: Job, runs: bo
         estimate = replace(estimate, gpus=estimate.gpus * job.count, jobs=job.count)
     cores = None if study.site.threads else job.cores_per_gpu  # the plan has counted HARNESS_THREADS
     if cores:
-        estimate = replace(estimate, plan=price_with_cores(estimate.plan, cores))
+        reruns = price_with_cores(estimate.reruns, cores) if estimate.reruns else None
+        estimate = replace(estimate, plan=price_with_cores(estimate.plan, cores), reruns=reruns)
     print_plan(study, estimate, runs=runs)
     if cores and (warning := describe_few_cores(estimate.plan, cores)):
         print_notice(warning)

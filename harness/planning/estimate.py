@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, partial
 from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
@@ -63,20 +63,33 @@ class Estimate:
 
     plan: Plan
     gpus: int | None = None  # the number of devices in the cluster
-    resources: Mapping[str, Resources] = field(default_factory=dict)  # for each missing run, by run key
-    later_runs: tuple[str, ...] = ()  # notes about runs that depend on results and are not counted yet
+    resources: Mapping[str, Resources] = field(default_factory=dict)  # for each missing run and rerun, by run key
+    reruns: Plan | None = None  # the runs that will probably test the best trials of a search
     jobs: int = 1  # the number of SLURM jobs among which the devices are divided
     oversized: OversizedCells | None = None  # the cells that `plan` omits, because they do not fit on the cluster
     thread_advice: str = ""  # the result of `advise_on_threads`
 
     @cached_property
     def schedule(self) -> Schedule:
-        return simulate_schedule(self.todo, self.gpus or 1, self.resources, self.jobs)
+        simulate = partial(simulate_schedule, gpus=self.gpus or 1, resources=self.resources, jobs=self.jobs)
+        return simulate(self.todo).followed_by(simulate(self.later_runs))
+
+    @cached_property
+    def whole_plan(self) -> Plan:
+        """Return the plan with the reruns of a search, which is what the costs are for."""
+        if self.reruns is None:
+            return self.plan
+        return replace(self.reruns, runs=(*self.plan.runs, *self.reruns.runs))
 
     @property
     def todo(self) -> tuple[PlannedRun, ...]:
         """Return the missing runs, in the order in which they start."""
         return self.plan.missing
+
+    @property
+    def later_runs(self) -> tuple[PlannedRun, ...]:
+        """Return the reruns of a search, which start when `todo` has ended."""
+        return self.reruns.missing if self.reruns else ()
 
     @property
     def needs_gpus(self) -> bool:
@@ -85,12 +98,13 @@ class Estimate:
         The answer does not depend on this CPU, which may be a login node's.
         """
         on_cpu = MachineSpeeds(find_machine("cpu", "the CPU"))
-        return sum(run.estimate_cost(self.plan.specs, on_cpu).device_hours for run in self.todo) > MOST_CPU_HOURS
+        whole = self.whole_plan
+        return sum(run.estimate_cost(whole.specs, on_cpu).device_hours for run in whole.missing) > MOST_CPU_HOURS
 
     @property
     def device_hours(self) -> float:
-        """Return the total device-hours of the missing runs."""
-        return total_device_hours(self.todo)
+        """Return the total device-hours of the missing runs, including the reruns of a search."""
+        return total_device_hours(self.whole_plan.missing)
 
     @property
     def wall_hours(self) -> float:
@@ -104,7 +118,7 @@ class Estimate:
 
     @property
     def notes(self) -> list[str]:
-        """Return notes on GPU memory, scaled-down settings, differing image sizes and follow-up runs."""
+        """Return notes on GPU memory, scaled-down settings and differing image sizes."""
         notes = []
         if warning := describe_lack_of_memory(self.plan, self.resources, self.plan.speeds.machine.memory_gb):
             notes.append(warning)
@@ -116,21 +130,28 @@ class Estimate:
                 *describe_size_differences(table_spec),
             )
             notes += [f"{table_spec.name}: {sentence}" for sentence in sentences]
-        return [*notes, *self.later_runs]
+        return notes
+
+    def describe_work(self) -> list[str]:
+        """Return the lines with the number of runs and their total time."""
+        lines = [_describe_runs(self.plan)]
+        if self.later_runs:
+            lines.append(f"then, to test the best trials: {_count_runs(self.later_runs)}")
+        return [*lines, _describe_time(self.whole_plan)]
 
     def describe_wall_time(self) -> str:
-        line = f"on {self.gpus} x {self.plan.speeds.machine.device}: {_format_time_range(self.wall_hours, self.plan)}"
+        plan = self.whole_plan
+        line = f"on {self.gpus} x {plan.speeds.machine.device}: {_format_time_range(self.wall_hours, plan)}"
         if self.first_table_hours is not None:
-            line += f"; first seed of every cell after {_format_time_range(self.first_table_hours, self.plan)}"
+            line += f"; first seed of every cell after {_format_time_range(self.first_table_hours, plan)}"
         return line
 
     def __repr__(self) -> str:
         """Summarise the number of runs, the time, the GPUs per run, the disk space and what does not fit."""
-        plan = self.plan
-        lines = [_describe_runs(plan)]
         if not self.todo:
-            return lines[0]
-        lines.append(_describe_time(plan))
+            return _describe_runs(self.plan)
+        plan = self.whole_plan
+        lines = self.describe_work()
         if self.thread_advice:
             lines.append(self.thread_advice)
         if self.gpus:
@@ -229,13 +250,12 @@ def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
     return {shape: plan.speeds.speed(shape) for shape in sorted(shapes)}
 
 
-def announce_work(plan: Plan, say: Say) -> None:
+def announce_work(estimate: Estimate, say: Say) -> None:
     """Print how many runs a command is about to start, and the estimated time."""
-    say(_describe_runs(plan))
-    say(_describe_time(plan))
-    schedule = simulate_schedule(plan.missing)
-    if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
-        say(_describe_disk(schedule))
+    for line in estimate.describe_work():
+        say(line)
+    if estimate.schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
+        say(_describe_disk(estimate.schedule))
 
 
 def _describe_slow_decoding(plan: Plan) -> list[str]:
@@ -255,10 +275,14 @@ def _describe_slow_decoding(plan: Plan) -> list[str]:
     return [f"decoding large photographs adds {waiting} GPU-hours; {smaller} would load faster (docs/data.md)"]
 
 
+def _count_runs(runs: Sequence[PlannedRun]) -> str:
+    pretrainings = sum(run.spec.is_pretraining for run in runs)
+    evaluations = len(runs) - pretrainings
+    return f"{pluralize(pretrainings, 'pretraining run')} and {pluralize(evaluations, 'evaluation run')}"
+
+
 def _describe_runs(plan: Plan) -> str:
-    pretrainings = sum(run.spec.is_pretraining for run in plan.missing)
-    evaluations = len(plan.missing) - pretrainings
-    line = f"to do: {pluralize(pretrainings, 'pretraining run')} and {pluralize(evaluations, 'evaluation run')}"
+    line = f"to do: {_count_runs(plan.missing)}"
     if not all(table_spec.ignores_profile for table_spec in plan.table_specs):
         line += f" with the {plan.profile} profile"
     if finished := count_finished(plan.runs):

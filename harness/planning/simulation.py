@@ -30,6 +30,13 @@ class Schedule:
     starts: Mapping[str, float]
     ends: Mapping[str, float]
 
+    def followed_by(self, later: Schedule) -> Schedule:
+        """Return the schedule in which the `later` runs start when all of these have ended."""
+        delay = self.wall_hours
+        starts = {key: delay + start for key, start in later.starts.items()}
+        ends = {key: delay + end for key, end in later.ends.items()}
+        return Schedule([*self.runs, *later.runs], self.gpus, {**self.starts, **starts}, {**self.ends, **ends})
+
     @property
     def wall_hours(self) -> float:
         return max(self.ends.values(), default=0.0)

@@ -184,10 +184,10 @@ class ResolvedStudy:
                 best = find_best_trials(experiment, trials, results)
             except ConfigError:  # they are not known yet
                 continue
-            finals.append(self._expand_final(best))
+            finals.append(self.expand_final(best))
         return replace(self, table_specs=(*table_specs, *finals), finals=tuple(final.experiment for final in finals))
 
-    def _expand_final(self, best: BestTrials) -> TableSpec:
+    def expand_final(self, best: BestTrials) -> TableSpec:
         """Return the runs of a final table. They are derived again only if its winners have changed."""
         name = best.experiment.name + FINAL_SUFFIX
         for known in self.table_specs:

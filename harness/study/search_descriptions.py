@@ -1,11 +1,10 @@
-"""Describe a search or a sweep: what was tried, which trials have won, and which runs are still to come."""
+"""Describe a search or a sweep: what was tried, and which trials have won."""
 
 from collections.abc import Mapping
 from typing import Any
 
 from harness.config.expansion.descriptions import describe_tuning
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import lower_heading, title_settings
 from harness.config.find_files import short_name
 from harness.config.settings.search import SearchConfig, SearchRange, parse_search_space
@@ -62,12 +61,3 @@ def describe_winners(best: TableSpec) -> str:
     if _trains(best):
         test += f" with {pluralize(len(best.seeds), 'new seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"
-
-
-def describe_later_runs(experiment: Experiment, trials: TableSpec) -> list[str]:
-    """Describe the runs of a search that cannot be planned yet, because they depend on the search results."""
-    if experiment.search is None:
-        return []
-    rows = {cell.row for cell in trials.trained_cells}
-    winners = f"{pluralize(len(rows), 'best trial')} with {pluralize(experiment.search.seeds, 'new seed')}"
-    return [f"{experiment.name}: This estimate excludes rerunning {winners}."]

@@ -124,8 +124,9 @@ def test_each_method_has_its_own_winner(
     assert list_trainings("a.best", BYOL) == [(0.1, 1), (0.1, 2)]
     assert list_trainings("a.best", SIMCLR) == [(0.4, 1), (0.4, 2)]
     assert expand_named("a.best").cell_ids == (BYOL, SIMCLR, UNTRAINED_CELL)
-    later = Study("a", trials=20, over={"optimizer.base_lr": [0.3, 0.5]}, name="b").plan().notes[-1]
-    assert re.findall(r"\d+", later) == ["2", "2"], "two winners, with two seeds each"
+    later = Study("a", trials=20, over={"optimizer.base_lr": [0.3, 0.5]}, name="b").plan().later_runs
+    seeds = sorted(run.seed for run in later if run.spec.is_pretraining)
+    assert seeds == [1, 1, 2, 2], "two winners, with two seeds each"
     assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
     legend = recall_experiment("a.best", "laptop").display.legend[0]
 
