@@ -19,8 +19,10 @@ from harness.execution.progress_file import COPY_TIME_FILE, read_progress
 from harness.specs.base import SMOKE_TEST_STEPS
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 from harness.tracking.records import METRICS_FILE, PROGRESS_FILE, MetricLog
+from harness.training.cuda_graph import CAPTURE_STEP
 from harness.training.distributed import world_and_rank
 from harness.training.loop import Task, TrainingProgress
+from harness.training.method_task import MethodTask
 
 FILE_INTERVAL_S = 1.0
 COPY_TIME_INTERVAL_S = 10.0  # every rank may write this file
@@ -237,6 +239,7 @@ class SmokeTestObserver(RunObserver):
         self._interrupted = folder.parent / "interrupted"  # in the folder of the run
         self._killed = folder.parents[2] / KILLED_FILE  # in the smoke test's folder
         self._task: Task | None = None
+        self._start_up_steps = 0
         self._timed_since = 0.0
         self._has_updated = False
         self.mean_durations: dict[str, float] = {}
@@ -244,6 +247,8 @@ class SmokeTestObserver(RunObserver):
     def time_updates(self, task: Task) -> None:
         """Time the steps of this task, which is about to start."""
         self._task = task
+        if isinstance(task, MethodTask) and task.state.cuda_graph is not None:
+            self._start_up_steps = CAPTURE_STEP
 
     def resumed(self, step: int) -> None:
         """Raise CheckpointLostError if an interrupted run starts again without its checkpoint."""
@@ -257,12 +262,13 @@ class SmokeTestObserver(RunObserver):
 
         The timed steps end before an image is read again, and before the report of the last step. The first half
         of the steps up to there is not timed: while the first one compiles, the loader prepares up to six batches,
-        and no step waits for images until this lead is used up.
+        and no step waits for images until this lead is used up. The capture of a CUDA graph is not timed either.
         """
         super().progress(progress)
         self._has_updated = True
         last = min(SMOKE_TEST_STEPS, progress.total - 1)
-        first = (progress.resumed_at + last + 1) // 2
+        halfway = (progress.resumed_at + last + 1) // 2
+        first = max(halfway, progress.resumed_at + self._start_up_steps)
         if self._task is None or first >= last or progress.done not in (first, last):
             return
         wait_for_gpu()

@@ -45,3 +45,6 @@ class MethodTask:
 
     def close(self) -> None:
         self._feed.close()
+        # the GPU reserves a graph's memory as long as the graph exists, or a gradient that it has computed
+        self.state.cuda_graph = None
+        self.state.optimizer.zero_grad(set_to_none=True)
