@@ -3,7 +3,7 @@
 A command calls `check_compilation` before its runs. The check builds a run's network in one process, and compares both
 variants on a small batch of noise; so it needs neither the dataset nor a trained encoder. It compares the compiled
 colour augmentation in the same way. Its verdict is a file in HARNESS_HOME, which holds for all runs with the same
-compiled code (compiled_runs.py), type of GPU and version of torch.
+compiled code (compiled_runs.py), type of GPU and version of torch, until the harness's code changes.
 """
 
 import gc
@@ -42,6 +42,7 @@ from harness.specs.method_file import METHOD_COPY_NAME
 from harness.specs.optimizers import OptimizerSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 from harness.specs.style import ViewStyle
+from harness.tracking.code_version import digest_compiled_code
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec, read_training_spec
 from harness.training import compilation
 from harness.training.batch_plan import BatchPlan
@@ -52,7 +53,6 @@ from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
-CHECK_VERSION = 2  # raise it when the check compares more, so that older verdicts are not trusted
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
 EVALUATION_IMAGES = 8  # per batch; few, because segmentation images are large
 CLASSES = 10  # no classifier is compiled, so any number serves
@@ -146,7 +146,7 @@ def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
     """Return everything on which a verdict depends."""
     encoder = read_spec(context.runs_folder, spec.subject) if isinstance(spec, EvaluationSpec) else spec
     machine = {"device": device_name(torch.device(context.device)), "torch": torch.__version__}
-    return describe_compiled_code(spec, encoder) | machine | {"version": CHECK_VERSION}
+    return describe_compiled_code(spec, encoder) | machine | {"sources": digest_compiled_code()}
 
 
 def _verdict_file(spec: RunSpec, context: RunContext) -> Path:

@@ -58,6 +58,7 @@ SHARED_FILES = (
 PRETRAINING_FILE = "execution/pretrain"  # the monitors (kNN, online score) are left out: edits there need no rerun
 SCORING_FILE = "evaluation/classification"  # computes the accuracy of a supervised pretraining run
 EVALUATION_FILES = ("evaluation", "data/loading/dense", "execution/evaluate", "specs/base", "specs/choice")
+COMPILE_CHECK_FILES = ("execution/compile_check", "execution/compiled_runs")
 COSTS_MODULE = "harness.specs.costs"
 COST_TYPES = re.compile(r"\b(CostTable|WorkloadShape)\b")  # a function with these in its signature is an estimate
 CODE_FOLDER = "code"  # in HARNESS_HOME; stores the per-file hashes behind each code digest
@@ -79,6 +80,11 @@ def hash_code(spec: RunSpec) -> dict[str, str]:
 def digest_feature_code() -> str:
     """Return the digest of the code that computes cached features, which is the same for all evaluations."""
     return digest_json(hash_files(PACKAGE_FOLDER, list_evaluation_patterns()))
+
+
+def digest_compiled_code() -> str:
+    """Return the digest of all code that a run may compile, and of the check that compares it with eager mode."""
+    return digest_json(hash_files(PACKAGE_FOLDER, (*SHARED_FILES, "evaluation", *COMPILE_CHECK_FILES)))
 
 
 def list_evaluation_patterns() -> tuple[str, ...]:

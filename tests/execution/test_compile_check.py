@@ -15,7 +15,7 @@ from torch.fx import GraphModule
 from harness.config.expansion.expand import expand_table
 from harness.core import devices
 from harness.core.errors import ConfigError
-from harness.core.files import write_json
+from harness.core.paths import PACKAGE_FOLDER
 from harness.data.augmentation import augment
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import compile_check
@@ -28,6 +28,7 @@ from harness.specs.base import Spec
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.tracking import code_version
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, write_spec
 from harness.training import compilation
 from harness.training.state import TrainingState
@@ -259,13 +260,28 @@ def test_colours_are_not_compiled_without_a_good_verdict(
         assert execute_run(write_spec(runs, tiny_specs[0]), run_context).state == "done"
 
 
-def test_a_verdict_from_before_the_colours_were_checked_is_not_trusted(
-    runs: RunsFolder, run_context: RunContext, tiny_specs: Tiny
+@pytest.mark.parametrize("file", ["models/resnet.py", "data/augmentation/augment.py", "execution/compile_check.py"])
+def test_a_verdict_is_not_trusted_after_the_code_has_changed(
+    file: str,
+    runs: RunsFolder,
+    run_context: RunContext,
+    tiny_specs: Tiny,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
 ) -> None:
-    code = describe_compiled_code(tiny_specs[0], tiny_specs[0]) | {"device": "cpu", "torch": torch.__version__}
-    write_json(runs.check_file(COMPILE_CHECKS_FOLDER, code), {"code": code, "differences": {"loss": 0.0}})
-    compiles, _ = decide_compilation(tiny_specs[0], run_context)
-    assert not compiles
+    monkeypatch.setattr(compile_check, "_compare", lambda *_: {"loss": 0.0})
+    monkeypatch.setattr(compile_check, "_compare_colours", lambda *_: 0.0)
+    assert check(write_spec(runs, tiny_specs[0]), run_context) is None
+
+    def compiles_after_adding(line: str, name: str) -> bool:
+        package = shutil.copytree(PACKAGE_FOLDER, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
+        (package / file).write_text((package / file).read_text() + line)
+        monkeypatch.setattr(code_version, "PACKAGE_FOLDER", package)
+        compiles, _ = decide_compilation(tiny_specs[0], run_context)
+        return compiles
+
+    assert compiles_after_adding("# a comment\n", "commented")
+    assert not compiles_after_adding("SCALE = 2\n", "changed")
 
 
 def test_colours_that_cannot_be_compiled_are_an_error(
