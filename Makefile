@@ -54,7 +54,7 @@ endif
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures all plan report status doctor ui sync test test-rest test-all test-cluster soak calibrate check bench-loader
-.PHONY: bench-step accept accept-imagenette accept-deepmind findings paper docs format lock try-fresh
+.PHONY: bench-step bench-gpu accept accept-imagenette accept-deepmind findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Get started
@@ -196,7 +196,7 @@ check: .venv/dev ## check style, types, imports, declared dependencies, shell sc
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
 	@.venv/bin/deptry harness
-	@PATH=".venv/bin:$$PATH" shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
+	@PATH=".venv/bin:$$PATH" shellcheck --external-sources --shell=bash .ci/run cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
 	@.venv/bin/hadolint --failure-threshold info cluster/docker/Dockerfile
 	@$(SCHEMA) --builtin-schema vendor.github-workflows .github/workflows/*
 	@$(SCHEMA) --builtin-schema vendor.github-issue-forms .github/ISSUE_TEMPLATE/*
@@ -219,6 +219,10 @@ bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed wi
 bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU
 	@.venv/bin/python -W ignore -m bench.step --feed $(ARGS)
 	@.venv/bin/python -W ignore -m bench.step_host
+
+bench-gpu: export PROFILE = imagenet
+bench-gpu: .venv/dev .venv/ffcv ## measure one GPU beside the predictions, lightly and compiled PyTorch; please send us the result
+	@.venv/bin/python -m bench.gpu $(ARGS)
 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error

@@ -1,4 +1,4 @@
-"""BYOL's training step in lightly and in plain PyTorch, for comparison in `bench/step.py`."""
+"""BYOL's training step in lightly and in plain PyTorch, for comparison in `make bench-step` and `make bench-gpu`."""
 
 import copy
 import sys
@@ -9,12 +9,14 @@ import torchvision
 from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.nn.parallel import DistributedDataParallel
+from torch.optim.swa_utils import get_ema_multi_avg_fn
 
 from bench.timing import Step
 from harness.specs.pretraining import PretrainSpec
 from harness.training.precision import autocast_networks
 
 TAU, RATE = 0.99, 0.1
+FEATURES = {"resnet18": 512, "resnet50": 2048}
 
 
 def head(inputs: int, hidden: int, outputs: int) -> nn.Sequential:
@@ -37,7 +39,7 @@ class Online(nn.Module):
     def __init__(self, encoder: str, heads: tuple[int, int]) -> None:
         super().__init__()
         net = backbone(encoder).to(memory_format=torch.channels_last)  # type: ignore[call-overload]
-        features = 2048 if encoder == "resnet50" else 512
+        features = FEATURES[encoder]
         self.branch = nn.Sequential(net, head(features, *heads))
         self.predictor = head(heads[1], *heads)
 
@@ -47,29 +49,40 @@ class Online(nn.Module):
         return y
 
 
-def plain(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device) -> Step:
-    """Return a function that runs one BYOL step with torch's own layers, SGD, mixed precision and DDP."""
+def wrap_in_ddp(network: nn.Module) -> nn.Module:
+    # broadcasting the buffers would overwrite values that the first view's backward pass needs
+    is_trained = any(parameter.requires_grad for parameter in network.parameters())
+    return DistributedDataParallel(network, broadcast_buffers=False) if is_trained else network
+
+
+def plain(
+    spec: PretrainSpec,
+    views: tuple[Tensor, Tensor],
+    device: torch.device,
+    wrap: Callable[[nn.Module], Callable[[Tensor], Tensor]] = wrap_in_ddp,
+) -> Step:
+    """Return a function that runs one BYOL step with torch's own layers, SGD and mixed precision.
+
+    `wrap` is applied to the online and the target network; it can be torch.compile.
+    """
     online = Online(spec.model.encoder, spec.model.projector).to(device)  # type: ignore[arg-type]
     target = copy.deepcopy(online.branch).requires_grad_(False)
-    model = DistributedDataParallel(
-        online, device_ids=None if device.type == "cpu" else [device.index or 0], broadcast_buffers=False
-    )  # broadcasting the buffers would overwrite values that the first view's backward pass needs
+    run_online, run_target = wrap(online), wrap(target)
+    update_target = get_ema_multi_avg_fn(TAU)
     optimizer = torch.optim.SGD(online.parameters(), RATE, momentum=0.9, weight_decay=1e-6)
 
     def step() -> None:
         with autocast_networks(spec.precision, device):
             with torch.no_grad():
-                goals = [target(view) for view in views]
-            said = [model(view) for view in views]
+                goals = [run_target(view) for view in views]
+            said = [run_online(view) for view in views]
         loss = sum(
             2 - 2 * F.cosine_similarity(p.float(), z.float()).mean() for p, z in zip(said, goals[::-1], strict=True)
         )
         optimizer.zero_grad()
         loss.backward()  # type: ignore[union-attr]
         optimizer.step()
-        with torch.no_grad():
-            for xi, theta in zip(target.parameters(), online.branch.parameters(), strict=True):
-                xi.mul_(TAU).add_(theta, alpha=1 - TAU)
+        update_target(list(target.parameters()), list(online.branch.parameters()), None)
 
     return step
 
@@ -89,7 +102,7 @@ def lightly(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.devi
         return None
     hidden, outputs = spec.model.projector
     net = backbone(spec.model.encoder)
-    features = 2048 if spec.model.encoder == "resnet50" else 512
+    features = FEATURES[spec.model.encoder]
     projector = BYOLProjectionHead(features, hidden, outputs)
     predictor = BYOLPredictionHead(outputs, hidden, outputs)
     slow = copy.deepcopy(net), copy.deepcopy(projector)

@@ -1,0 +1,1 @@
+"""`make bench-gpu`: measure one GPU beside the plan's predictions, lightly and compiled PyTorch."""
