@@ -209,6 +209,7 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
         "gpu_hours": estimate.device_hours,
         "first_table_hours": estimate.first_table_hours,
         "notes": estimate.notes,
+        "fitting_profile": estimate.fitting_profile,
         "disk": {
             "kept_bytes": kept_disk_bytes(estimate.whole_plan.missing),
             "peak_bytes": estimate.schedule.peak_disk_bytes,

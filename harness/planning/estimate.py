@@ -36,6 +36,7 @@ from harness.planning.gpus import (
     describe_gpus_per_run,
     describe_lack_of_memory,
     find_fewest_gpus,
+    list_runs_for_several_gpus,
     predict_resources,
 )
 from harness.planning.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
@@ -68,6 +69,7 @@ class Estimate:
     jobs: int = 1  # the number of SLURM jobs among which the devices are divided
     oversized: OversizedCells | None = None  # the cells that `plan` omits, because they do not fit on the cluster
     thread_advice: str = ""  # the result of `advise_on_threads`
+    fitting_profile: str | None = None  # a profile whose runs fit on one GPU, if these do not
 
     @cached_property
     def schedule(self) -> Schedule:
@@ -151,7 +153,8 @@ class Estimate:
         if not self.todo:
             return _describe_runs(self.plan)
         plan = self.whole_plan
-        lines = self.describe_work()
+        lines = [] if self.gpus else _describe_misfit(plan, self.fitting_profile)
+        lines += self.describe_work()
         if self.thread_advice:
             lines.append(self.thread_advice)
         if self.gpus:
@@ -292,7 +295,21 @@ def _describe_runs(plan: Plan) -> str:
 
 def _describe_time(plan: Plan) -> str:
     time = _format_time_range(total_device_hours(plan.missing), plan)
-    return f"time: {time} on one {plan.speeds.machine.device}{_speed_basis(plan)}"
+    device = plan.speeds.machine.device
+    if list_runs_for_several_gpus(plan, recomputes=False):
+        return f"time: {time}, summed over all {device} GPUs{_speed_basis(plan)}"
+    return f"time: {time} on one {device}{_speed_basis(plan)}"
+
+
+def _describe_misfit(plan: Plan, fitting_profile: str | None) -> list[str]:
+    """Return a line if some runs do not fit on one GPU, even with activation checkpointing."""
+    machine = plan.speeds.machine
+    too_large = list_runs_for_several_gpus(plan, recomputes=True)
+    if not (too_large and machine.memory_gb):
+        return []
+    most, _ = max(find_fewest_gpus(plan, run, machine.memory_gb) for run in too_large)
+    line = f"too large for one {machine.device}: {pluralize(len(too_large), 'run')} (up to {most} GPUs per run)"
+    return [f"{line}; --profile {fitting_profile} fits on one" if fitting_profile else line]
 
 
 def _describe_fewest(plan: Plan, memory_gb: float) -> str:
@@ -300,6 +317,8 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
     for run in plan.missing:
         workers, _ = find_fewest_gpus(plan, run, memory_gb)
         fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
+    if all(resources.workers == 1 for resources in fewest):
+        return describe_gpus_per_run(fewest)
     return f"{describe_gpus_per_run(fewest)}; with fewer, a run needs activation checkpointing or does not fit"
 
 

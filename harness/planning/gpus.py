@@ -184,6 +184,12 @@ def find_fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int
     return counts[0], peak_gpu_bytes(run.spec, plan.specs, counts[0]) / 1e9
 
 
+def list_runs_for_several_gpus(plan: Plan, *, recomputes: bool) -> list[PlannedRun]:
+    """Return the missing runs that do not fit on one GPU, with or without activation checkpointing."""
+    memory_gb = plan.speeds.machine.memory_gb
+    return [run for run in plan.without_rescoring().missing if not _fits(plan, run, 1, memory_gb, recomputes)]
+
+
 def find_oversized_cells(plan: Plan, gpus: ClusterGpus, memory_gb: float) -> OversizedCells:
     """Return the cells with a missing run that does not fit on a cluster, even with activation checkpointing."""
     needs: dict[str, float] = {}

@@ -340,3 +340,23 @@ def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home
     data = told(capsys, *request)
     assert (data["to_run"], data["gpu_hours"], data["cluster"]["wall_hours"]) == (0, 0, 0)
     assert not any(mentions(line, "A100") for line in printed(capsys, *request)), "no time is predicted"
+
+
+@pytest.mark.parametrize(("gpu", "profile"), [("rtx4090", "imagenet100"), ("h100", "imagenet-node")])
+def test_runs_too_large_for_one_gpu_are_named_before_the_time_with_a_profile_that_fits(
+    gpu: str, profile: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    request = ("byol", "simclr", "--seeds", "3", "--gpu", gpu)
+    most = max(run["fits_on_gpus"] for run in told(capsys, *request, *IMAGENET)["runs"])
+    before_the_time = "\n".join(printed(capsys, *request, *IMAGENET)).partition("hours")[0]
+    assert mentions(before_the_time, "6 runs", f"{most} GPUs", f"--profile {profile}")
+
+    assert main(["plan", *request, *IMAGENET, "--gpus", "1"]) == 2
+    assert mentions(capsys.readouterr().err, f"--profile {profile}")
+    assert told(capsys, *request, "--profile", profile, "--gpus", "1")["cluster"]["gpus_of_oversized_cells"] == {}
+    assert told(capsys, *request, "--profile", profile)["fitting_profile"] is None
+
+
+def test_no_profile_is_suggested_if_the_users_own_values_do_not_fit(capsys: pytest.CaptureFixture[str]) -> None:
+    values = ("backbone=resnet50", "image_size=224", "batch_size=4096", "bn_batch_size=4096")
+    assert told(capsys, "byol", *IMAGENET, "--gpu", "rtx4090", "--set", *values)["fitting_profile"] is None
