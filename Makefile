@@ -93,8 +93,7 @@ all: $(INSTALLED) ## make every table and figure, including RAFT's, with the fin
 	@$(HARNESS) run $(or $(TABLES),all) $(OPTIONS)
 
 ##@ Plan and test before a long sweep
-# Except with the laptop profile, planning installs FFCV too, because the estimate depends on the installed data loader.
-plan-table% plan-figure%: $(INSTALLED) ## estimate the cost of a table or figure without running anything
+plan-table% plan-figure%: .venv/ready ## estimate the cost of a table or figure without running anything
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS)
 
 smoke-test-table% smoke-test-figure%: $(INSTALLED) ## try each type of run in a table for a few steps, and report problems
@@ -114,7 +113,7 @@ accept: export PROFILE = imagenet
 accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) run experiments/accept.yaml --replace $(OPTIONS)
 
-plan: $(INSTALLED) ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
+plan: .venv/ready ## estimate the cost of Tables 1-22 without running anything [GPU=h100] [GPUS=64] [TABLES=all]
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS)
 
 ##@ Report on finished runs

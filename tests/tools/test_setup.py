@@ -369,6 +369,10 @@ def test_the_laptop_profile_does_not_wait_for_ffcv(tmp_path: Path) -> None:
     assert not installs_ffcv(tmp_path, "all")
 
 
+def test_an_estimate_does_not_wait_for_ffcv(tmp_path: Path) -> None:
+    assert not installs_ffcv(tmp_path, "plan", "plan-table5b", "PROFILE=imagenet")
+
+
 def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Path) -> None:
     ended = run_make(tmp_path, "--dry-run", "table5b", "SEED=3")
     assert ended.returncode == 2
