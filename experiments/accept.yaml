@@ -17,3 +17,5 @@ labels: {byol: BYOL}
 # If only the online classifier is on target, suspect the linear evaluation; if both are off, suspect pretraining.
 published: {byol: {linear_imagenet.top1: 61.5, pretrain.online_top1: 62.0}}
 source: an author of BYOL, who reports 61.5 ± 0.5 and 62 ± 0.5 (github.com/google-deepmind/deepmind-research/issues/76)
+legend:
+  - An author of BYOL reports a top-1 of 61.5 ± 0.5 and an online top-1 of 62 ± 0.5 for these settings.

@@ -12,7 +12,7 @@ labels: {byol: BYOL}
 published: {byol: {pretrain.online_top1: 92.3}}
 source: the README of byol/ in github.com/google-deepmind/deepmind-research (commit f5de0ede)
 legend:
-  - The published number is DeepMind's. With DeepMind's settings, an online top-1 within 1.5 points reproduces it, even if it is marked ≠.
+  - With DeepMind's settings, an online top-1 within 1.5 points of DeepMind's published number reproduces it.
 notes:
   - The margin of 1.5 points was fixed before our first run. Sampling error on the 3,925 test images alone is 0.43.
   - docs/deviations.md lists the differences from the released code.

@@ -11,7 +11,7 @@ test: all
 published: {byol: 70.5, simclr: 83.5}
 source: one run each of lightly's Imagenette benchmark (imagenette_benchmark.py at commit 3ea07361)
 legend:
-  - The published numbers are lightly's. With lightly's settings, a top-1 within 2.0 points reproduces them, even if it is marked ≠.
+  - With lightly's settings, a top-1 within 2.0 points of lightly's published number reproduces it.
 notes:
-  - The margin of 2.0 points was fixed before our first run. The mark ≠ assumes the BYOL paper's small seed noise.
+  - The margin of 2.0 points was fixed before our first run.
   - lightly reports its best epoch, and we score the final encoder. docs/results/imagenette.md lists all differences.

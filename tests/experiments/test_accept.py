@@ -12,6 +12,7 @@ from harness import Study
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.config.find_files import ACCEPTANCE_FILES
+from harness.reporting.formats.markdown import render_markdown, render_notes
 from harness.specs.optimizers import peak_learning_rate
 from harness.specs.style import ViewStyle
 from harness.tracking.records import Record, RunsFolder
@@ -19,12 +20,13 @@ from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.messages import mentions
 
 IMAGENETTE = CHECKOUT / "experiments" / "accept_imagenette" / "experiment.yaml"
+ARCHIVE = CHECKOUT / "docs" / "results" / "imagenette.json.gz"
 
 
-@pytest.mark.parametrize(("top1", "verdict"), [(61.0, "close"), (55.0, "different")])
-def test_byol_of_the_short_profile_is_judged_against_the_published_number(
+@pytest.mark.parametrize(("top1", "delta"), [(61.0, -0.5), (55.0, -6.5)])
+def test_byol_of_the_short_profile_is_compared_without_assuming_the_papers_noise(
     top1: float,
-    verdict: str,
+    delta: float,
     runs: RunsFolder,
     write_record: Callable[..., Record],
     tmp_path: Path,
@@ -41,8 +43,10 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
 
     table = tmp_path / "experiments" / "accept" / "supporting" / "accept.details.csv"
     row, online = csv.DictReader(table.read_text().splitlines())
-    assert (float(row["ours"]), float(row["paper"]), row["verdict"]) == (top1, 61.5, verdict)
-    assert (float(online["ours"]), float(online["paper"]), online["verdict"]) == (62.25, 62.0, "close")
+    assert (float(row["ours"]), float(row["paper"]), float(row["delta"])) == (top1, 61.5, delta)
+    assert (float(online["ours"]), float(online["paper"]), float(online["delta"])) == (62.25, 62.0, 0.25)
+    assert (row["verdict"], row["delta_low"], row["delta_high"]) == ("", "", "")
+    assert mentions(table.with_name("accept.notes.md").read_text(), f"{delta:+.1f}")
 
 
 @pytest.mark.usefixtures("own_checkout")
@@ -86,6 +90,16 @@ def test_the_table_on_imagenette_has_the_published_numbers_and_the_untrained_enc
     assert any(mentions(line, "lightly", "2.0") for line in table.splitlines()), "the protocol's margin is shown"
     for file in ("accept-imagenette.csv", "supporting/accept-imagenette.notes.md"):
         assert "laptop" not in (folder / file).read_text(), "no profile has scaled these runs"
+
+
+@pytest.mark.usefixtures("own_checkout", "drawn_figures")
+def test_the_published_archive_shows_the_current_texts_and_no_paper() -> None:
+    (table,) = Study("accept-imagenette", source=ARCHIVE).report().tables.values()
+    (experiment,) = Study(IMAGENETTE).resolved.request.experiments
+    assert set(experiment.display.legend) <= set(table.layout.legend)
+    assert set(experiment.display.notes) <= set(table.layout.notes)
+    assert "paper" not in render_markdown(table) + render_notes(table)
+    assert [number.verdict for number in table.numbers.values()] == [None, None, None]
 
 
 @pytest.mark.usefixtures("own_checkout")

@@ -36,6 +36,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
 
     Notes on our numbers come first. Inconsistencies in the paper, which do not affect our numbers, come last.
     """
+    published = "the paper" if table.layout.has_paper else "the published numbers"
     sections = {
         "Warnings": list(table.winner_warnings),
         "Experimental setup": [
@@ -49,7 +50,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         "Marks": list(_describe_marks(table)),
         "Missing results": list(_describe_missing(table)),
         "Comparison with the baseline": list(_describe_differences(table)),
-        "Comparison with the paper": list(_describe_verdicts(table)),
+        f"Comparison with {published}": list(_describe_verdicts(table)),
         "Doubts about the paper": list(table.layout.doubts),
     }
     return {heading: sentences for heading, sentences in sections.items() if sentences}
@@ -332,7 +333,8 @@ def _describe_differences(table: Table) -> Iterator[str]:
 def _describe_verdicts(table: Table) -> Iterator[str]:
     """Yield how many numbers are close to the paper's, then the difference and interval for the rest."""
     if table.layout.shows_paper:
-        yield f"Paper: {table.layout.source}."
+        yield f"{table.layout.published_heading.capitalize()}: {table.layout.source}."
+    yield from _describe_unjudged(table)
     verdicts = {place: number.verdict for place, number in table.numbers.items() if number.verdict}
     if not verdicts:
         return
@@ -348,3 +350,14 @@ def _describe_verdicts(table: Table) -> Iterator[str]:
             yield f"Judged against the range of the paper's tables for the same run, {published}: {names[place]}."
     if any(table.numbers[place].seeds == 1 for place in verdicts):
         yield f"Single runs are assumed to vary as much as the paper's (± {MAX_HIDDEN_HALF_RANGE} if not reported)."
+
+
+def _describe_unjudged(table: Table) -> Iterator[str]:
+    """Yield the differences from the published numbers whose noise is unknown."""
+    names = _name_numbers(table)
+    unjudged = []
+    for place, number in table.numbers.items():
+        if number.paper and number.is_comparable and not number.verdict:
+            unjudged.append(f"{names[place]} ({number.delta:+.1f})")
+    if unjudged:
+        yield f"Ours minus the published number: {'; '.join(unjudged)}."

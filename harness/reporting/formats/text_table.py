@@ -327,7 +327,7 @@ def _format_entry(table: Table, number: CellNumber, side: Side) -> str:
 
 
 def _head_column(table: Table, subject: Sequence[str], side: Side, dataset: str) -> tuple[str, ...]:
-    """Return a column's headings. The last heading is `ours` or `paper`, with the dataset if the two differ."""
+    """Return a column's headings. The last heading says whose numbers it has, and on which dataset."""
     headings = list(subject)
     if side.endswith(" difference"):
         names = {difference.baseline_name for difference in table.differences}
@@ -335,7 +335,7 @@ def _head_column(table: Table, subject: Sequence[str], side: Side, dataset: str)
         headings[-1] += f" vs {baseline}"
     has_published = any(number.paper for number in table.numbers.values())
     if (table.replaces_datasets or has_published) and not table.in_papers_shape:
-        headings.append(side.removesuffix(" difference"))
+        headings.append("ours" if side.startswith("ours") else table.layout.published_heading)
     if dataset:
         headings[-1] += f" ({dataset})"
     return tuple(headings)

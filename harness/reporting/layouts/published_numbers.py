@@ -41,7 +41,9 @@ def read_published(experiment: Experiment, cell: Cell) -> dict[str, PaperNumber]
     known = (cell.test_metric, ONLINE_TOP1)
     unknown = [name for name in numbers if read_metric_name(name, known) not in known]
     experiment.check_names(f"published.{cell.id}", unknown, list(map(shown_name, known)))
-    return {read_metric_name(name, known): PaperNumber(mean=mean) for name, mean in numbers.items()}
+    return {
+        read_metric_name(name, known): PaperNumber(mean=mean, has_known_noise=False) for name, mean in numbers.items()
+    }
 
 
 def find_released_numbers(table_spec: TableSpec) -> tuple[dict[str, dict[str, PaperNumber]], str]:

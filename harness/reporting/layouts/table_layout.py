@@ -33,12 +33,15 @@ class PaperNumber:
     `half_range` only if it is above 0.25. A number is `uncertain` if we may have misread it.
 
     If the paper's tables disagree about this run by a point or more, `across_tables` lists their different numbers.
+
+    The number of seeds and the noise of a number from an experiment's `published:` are unknown, so it gets no verdict.
     """
 
     mean: float
     half_range: float | None = None
     across_tables: tuple[float, ...] = ()
     uncertain: bool = False
+    has_known_noise: bool = True
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -186,6 +189,11 @@ class TableLayout(DeclaredLayout):
     def shows_paper(self) -> bool:
         """Return whether published numbers are shown beside ours, as in the papers' tables and for released models."""
         return self.has_paper or bool(self.paper)
+
+    @property
+    def published_heading(self) -> str:
+        """Return the heading of the published numbers, which an experiment may take from a benchmark or a README."""
+        return "paper" if self.has_paper else "published"
 
     @property
     def first_column(self) -> str:

@@ -156,7 +156,7 @@ function open(number) {
   const values = data.values[`${cell}:${metric}`] || {};
   const ours = number.querySelector("button").textContent;
   const paper = parts(number)[1];
-  const summary = [["ours", ours], ["paper", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
+  const summary = [["ours", ours], ["published", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
   summary.push(["all details", command(`harness explain table${cell} --profile ${profile} --details`)]);
   const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },
