@@ -64,7 +64,8 @@ def explain_cell(table_spec: TableSpec, cell_id: str, results: Results) -> dict[
     specs = {"encoder": asdict(first.encoder)}
     if first.evaluation_key != first.encoder_key:
         specs["evaluation"] = asdict(first.evaluation)
-    return {"cell": f"{table_spec.name}:{cell.id}", "profile": table_spec.profile, **specs, "seeds": seeds}
+    profile = "" if table_spec.ignores_profile else table_spec.profile
+    return {"cell": f"{table_spec.name}:{cell.id}", "profile": profile, **specs, "seeds": seeds}
 
 
 def _list_marks(cell_seed: CellSeed, results: Results) -> list[str]:
@@ -97,7 +98,8 @@ def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any
 
 def format_results(explained: dict[str, Any]) -> Iterator[str]:
     """Yield the name of a cell from `explain_cell`, and a line with the results and marks of each seed."""
-    yield f"{explained['cell']} with the {explained['profile']} profile"
+    profile = f" with the {explained['profile']} profile" if explained["profile"] else ""
+    yield explained["cell"] + profile
     for seed in explained["seeds"]:
         *_, last = seed["runs"].values()
         numbers = [f"{shown_name(name)} {value:g}" for name, value in last.get("results", {}).items()]

@@ -61,6 +61,7 @@ class Page:
     """Everything that the page shows.
 
     `run_progress` maps the key of each active run to its progress, from 0 to 1.
+    `profile` is empty if it affects no run.
     """
 
     profile: str

@@ -32,7 +32,7 @@ TIMEOUT_SECONDS = 600
 
 
 class LatexTemplate(Template):
-    """A template with fields such as `@profile`, because LaTeX needs the dollar sign."""
+    """A template with fields such as `@title`, because LaTeX needs the dollar sign."""
 
     delimiter = "@"
 
@@ -74,7 +74,7 @@ def write_sources(paper: Paper, folder: Path) -> Path:
     main_text = LatexTemplate(TEMPLATE.read_text(encoding="utf-8")).substitute(
         columns="twocolumn" if paper.two_columns else "onecolumn",
         packages=LATEX_PACKAGES,
-        profile=escape_latex(paper.profile),
+        title=escape_latex(f"Results with the {paper.profile} profile" if paper.profile else "Results"),
         origin=escape_latex(paper.origin),
         findings=r"\input{findings.tex}" if paper.judgements else "",
         floats="\n".join(floats),

@@ -100,7 +100,15 @@ class ResolvedStudy:
         }
         precisions = {experiment.precision for experiment in papers} - {DEFAULT_PRECISION}
         source = [f"from-{self.source.name}"] if self.source else []
+        if source and not self.shown_profile:
+            return source[0]
         return "-".join([self.profile, *sorted(seeds), *sorted(precisions), *source])
+
+    @property
+    def shown_profile(self) -> str:
+        """Return the profile, or "" if it affects none of the experiments, as with `values: recipe`."""
+        is_ignored = all(experiment.values == "recipe" for experiment in self.request.experiments)
+        return "" if is_ignored else self.profile
 
     @cached_property
     def experiments(self) -> dict[str, Experiment]:

@@ -102,6 +102,16 @@ def test_the_published_archive_shows_the_current_texts_and_no_paper() -> None:
     assert [number.verdict for number in table.numbers.values()] == [None, None, None]
 
 
+@pytest.mark.usefixtures("own_checkout", "drawn_figures")
+def test_no_output_names_a_profile_that_affects_no_run() -> None:
+    report = Study("accept-imagenette", source=ARCHIVE).report()
+    (table,) = report.tables.values()
+    assert "profile" not in (render_markdown(table) + render_notes(table)).lower()
+    (page,) = (file for file in report.files if file.suffix == ".html")
+    assert page.parent.name == "from-imagenette"
+    assert [file.name for file in report.files if b"laptop" in file.read_bytes()] == []
+
+
 @pytest.mark.usefixtures("own_checkout")
 def test_deepminds_run_keeps_the_keys_of_its_protocol(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PROFILE", "cifar10")

@@ -180,8 +180,9 @@ def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
 
 def _describe_setup(table: Table) -> Iterator[str]:
     layout = table.layout
-    precision = " in float16" if table.in_float16 else ""  # runs can diverge earlier in it
-    yield f"Profile: {table.profile or 'none'}{precision}."
+    if table.profile:
+        precision = " in float16" if table.in_float16 else ""  # runs can diverge earlier in it
+        yield f"Profile: {table.profile}{precision}."
     if table.origin:
         yield describe_origin(table)
     if table.hidden_cells and any(map(is_test_metric, layout.metrics)):

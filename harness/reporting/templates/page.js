@@ -157,7 +157,8 @@ function open(number) {
   const ours = number.querySelector("button").textContent;
   const paper = parts(number)[1];
   const summary = [["ours", ours], ["published", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
-  summary.push(["all details", command(`harness explain table${cell} --profile ${profile} --details`)]);
+  const option = profile ? ` --profile ${profile}` : "";
+  summary.push(["all details", command(`harness explain table${cell}${option} --details`)]);
   const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },
       make("h3", {}, `Seed ${seed}: ${values[seed] ?? "no result"}`),

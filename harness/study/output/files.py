@@ -195,9 +195,10 @@ class _ReportWriter:
 
     def _build_page(self, table_ids: Sequence[str]) -> Page:
         figure_ids = [figure.figure for figure in self.study.figures if figure.table_ids()[0] in table_ids]
+        tables = tuple(self.built.tables[table_id] for table_id in table_ids)
         return Page(
-            profile=self.study.profile,
-            tables=tuple(self.built.tables[table_id] for table_id in table_ids),
+            profile=self.study.profile if any(table.profile for table in tables) else "",
+            tables=tables,
             table_specs=tuple(self.table_specs[table_id] for table_id in table_ids if table_id in self.table_specs),
             results=self.built.results,
             figures=tuple(self.figures[figure_id] for figure_id in figure_ids if figure_id in self.figures),

@@ -49,7 +49,7 @@ def write_pdf(built: BuiltTables, *, two_columns: bool) -> Report:
         report.lines.append(f"tables skipped (unfinished): {', '.join(unfinished)}")
 
     content = paper.Paper(
-        profile=study.profile,
+        profile=study.shown_profile,
         origin=describe_origin(*built.tables.values(), *built.of_findings.values()),
         judgements=judgements,
         tables=list(shown.values()),
