@@ -31,12 +31,20 @@ from harness.reporting.figures.drawing import (
 )
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
 from harness.reporting.figures.plotter import MARKERS
-from harness.reporting.formats.text_table import SIGN_MEANINGS, SIGNS, format_our_mean, format_signs
+from harness.reporting.formats.text_table import SIGN_MEANINGS, SIGNS, format_our_mean, format_published, format_signs
 from harness.reporting.layouts.sweep_figure import SweepFigure
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN
 from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
 
+# a ring that is larger than our marker, so that both are visible if the numbers agree
+PUBLISHED_STYLE: dict[str, Any] = {
+    "label": "published",
+    "marker": "o",
+    "markersize": 8,
+    "fillstyle": "none",
+    "linestyle": "",
+}
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
 LOG_AXIS_RATIO = 10  # an axis is logarithmic if its largest value is at least this many times its smallest one
 SHIFT_POINTS = 2.0
@@ -85,6 +93,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
         picture=picture,
         caption=layout.custom_caption or description,
         notes=tuple(notes),
+        source=layout.source if _shows_published(picture) else "",
         raw_latex=layout.raw_latex,
     )
 
@@ -162,6 +171,7 @@ def tabulate_cells(table: Table, sweep: SweepFigure) -> pd.DataFrame:
             "is_winner": cell_id in table.winners.values(),
             "is_baseline": cell_id in sweep.baseline_cells,
             "y": number.ours,
+            "published": number.paper.mean if number.paper and not number.is_toy else None,
             "low": low,
             "high": high,
             "seeds": number.seeds,
@@ -174,8 +184,9 @@ def tabulate_cells(table: Table, sweep: SweepFigure) -> pd.DataFrame:
         }
         rows.append(labels | facts)
     # dtype=object preserves the values of settings; pandas would turn 4 beside None into 4.0 beside NaN.
-    types = {"y": float, "low": float, "high": float, "is_baseline": bool, "is_winner": bool, "lacks_seeds": bool}
-    return pd.DataFrame(rows, dtype=object).astype(types)
+    numbers = dict.fromkeys(("y", "published", "low", "high"), float)
+    flags = dict.fromkeys(("is_baseline", "is_winner", "lacks_seeds"), bool)
+    return pd.DataFrame(rows, dtype=object).astype(numbers | flags)
 
 
 def draw_ranking(sweep: SweepFigure, cells: pd.DataFrame) -> Figure:
@@ -186,16 +197,34 @@ def draw_ranking(sweep: SweepFigure, cells: pd.DataFrame) -> Figure:
     axes = figure.subplots()
     for place, cell in enumerate(cells.to_dict("records")):
         axes.plot(cell["y"], place, "o", color=cell["colour"])
+        if not math.isnan(cell["published"]):
+            axes.plot(cell["published"], place, color=cell["colour"], **PUBLISHED_STYLE)
         if cell["low"] < cell["high"]:
             axes.hlines(place, cell["low"], cell["high"], cell["colour"], lw=0.8)
     axes.set(xlabel=fit_label(sweep.metric_title), xmargin=0.1, ylim=(len(cells) - 0.5, -0.5))
     axes.set_yticks(range(len(cells)), names)
     axes.tick_params(axis="y", length=0)
     values = axes.secondary_yaxis("right")
-    values.set_yticks(range(len(cells)), cells["text"])
+    texts = []
+    for text, published in zip(cells["text"], cells["published"], strict=True):
+        texts.append(text if math.isnan(published) else f"{text} ({format_published(published, sweep.metric)})")
+    values.set_yticks(range(len(cells)), texts)
     values.tick_params(length=0)
     values.spines["right"].set_visible(False)
+    if _shows_published(figure):
+        ours = Line2D([], [], color="black", marker="o", linestyle="", label="ours")
+        ring = Line2D([], [], color="black", **PUBLISHED_STYLE | {"label": "published (in parentheses)"})
+        add_legend(figure, [ours, ring])
     return figure
+
+
+def _shows_published(figure: Figure) -> bool:
+    return any(line.get_label() == PUBLISHED_STYLE["label"] for axes in figure.axes for line in axes.lines)
+
+
+def _list_published_entry(figure: Figure) -> list[Line2D]:
+    """Return the legend's entry for the published numbers, if any is drawn."""
+    return [Line2D([], [], color="black", **PUBLISHED_STYLE)] if _shows_published(figure) else []
 
 
 def draw_lines(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
@@ -219,7 +248,7 @@ def draw_lines(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame)
         linestyle = "-" if _are_numbers(own[along]) else ""  # there is nothing between two texts
         style = {"label": label, "color": colour, "marker": marker, "linestyle": linestyle}
         lines.append(_plot_cells(axes, own, place - (len(values) - 1) / 2, **style))
-    add_legend(figure, [*lines, *_plot_levels([axes], [baselines])])
+    add_legend(figure, [*lines, *_plot_levels([axes], [baselines]), *_list_published_entry(figure)])
     return figure
 
 
@@ -242,7 +271,7 @@ def draw_slices(sweep: SweepFigure, cells: pd.DataFrame, baselines: pd.DataFrame
             style = {"label": method, "color": anchor["colour"], "marker": markers[method], "linestyle": linestyle}
             legend[method] = _plot_cells(axes, own, place - (len(sliced) - 1) / 2, **style)
     levels = [pd.concat([_select_levels(anchors, setting), baselines]) for setting in settings]
-    add_legend(figure, [*legend.values(), *_plot_levels(panels, levels)])
+    add_legend(figure, [*legend.values(), *_plot_levels(panels, levels), *_list_published_entry(figure)])
     return figure
 
 
@@ -308,6 +337,8 @@ def _plot_cells(axes: Axes, cells: pd.DataFrame, place: float = 0.0, **style: An
     `place` counts a panel's lines from the middle one. Each is shifted a little, so that no error bar hides another.
     """
     (line,) = axes.plot(cells["x"], cells["y"], **style)
+    if cells["published"].notna().any():
+        axes.plot(cells["x"], cells["published"], color=line.get_color(), **PUBLISHED_STYLE)
     spread = cells[cells["low"] < cells["high"]]
     bars = axes.vlines(spread["x"], spread["low"], spread["high"], color=line.get_color(), linewidth=0.8)
     if len(spread):

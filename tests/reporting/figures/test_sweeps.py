@@ -23,6 +23,7 @@ from harness.reporting.figures.sweeps import draw_sweep_figure
 from harness.reporting.formats.csv_files import render_csv
 from harness.study.study import Study
 from harness.tracking.records import Record
+from tests.support import CHECKOUT
 from tests.support.latex import TWO_COLUMNS, compile_page, needs_pdflatex
 from tests.support.messages import mentions
 from tests.support.sweeps import declare, expand_named, finish
@@ -343,3 +344,14 @@ def test_a_sweep_its_winners_and_its_figure_are_legible_in_two_columns(write_rec
     log = compile_page(folder, TWO_COLUMNS, rf"\input{{mine}}{probe}\input{{narrow}}").log
     ((width, column),) = re.findall(r"NOTES (\S+) OF (\S+)", log)
     assert width == column, "the notes of a figure do not inherit the width of the table before it"
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+def test_a_ranking_shows_the_published_numbers_and_their_source() -> None:
+    study = Study("accept-imagenette", source=CHECKOUT / "docs" / "results" / "imagenette.json.gz")
+    drawing = draw_sweep_figure(study.report().tables["accept-imagenette"])
+    assert drawing
+    rings = [line for line in drawing.picture.axes[0].lines if line.get_fillstyle() == "none"]
+    assert [line.get_xydata().tolist() for line in rings] == [[[70.5, 0]], [[83.5, 1]]]
+    assert "3ea07361" in render_float(drawing)
