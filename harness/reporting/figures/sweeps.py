@@ -3,7 +3,7 @@
 import math
 import textwrap
 from collections.abc import Mapping, Sequence
-from itertools import compress, cycle
+from itertools import compress, cycle, pairwise
 from typing import Any
 
 import matplotlib.style
@@ -17,6 +17,7 @@ from matplotlib.transforms import offset_copy
 
 from harness.config.experiment.cells import is_before_training
 from harness.config.experiment.labels import METHOD_COLUMN, describe_values, is_latex
+from harness.config.settings.search import SearchRange
 from harness.reporting.captions import list_conditions
 from harness.reporting.figures.colours import GREY, choose_colour
 from harness.reporting.figures.drawing import (
@@ -368,8 +369,7 @@ def _plot_levels(panels: Sequence[Axes], levels: Sequence[pd.DataFrame]) -> list
 def _set_setting_axis(axes: Axes, sweep: SweepFigure, values: pd.Series) -> list[float]:
     """Scale and label the x axis for the values of a setting, and return the place of each value.
 
-    Strings are evenly spaced, and so are a few numbers whose labels would overlap. Values that span orders of
-    magnitude get a log scale, and values that approach 1 get a logit scale.
+    Strings are evenly spaced, and so are a few numbers whose labels would overlap.
     """
     axes.set_xlabel(fit_label(sweep.axes.get(str(values.name), sweep.trial_title)))
     distinct = _sort_values(values)
@@ -377,12 +377,14 @@ def _set_setting_axis(axes: Axes, sweep: SweepFigure, values: pd.Series) -> list
         return _space_evenly(axes, values)
     low = distinct[0]
     high = distinct[-1]
-    if values.name != TRIAL_COLUMN and low > 0 and high >= LOG_AXIS_RATIO * low:
+    scale = "linear" if values.name == TRIAL_COLUMN else _choose_scale(distinct, sweep.ranges.get(str(values.name)))
+    if scale == "log":
         axes.set_xscale("log")
-        axes.xaxis.set_major_locator(LogLocator(subs=(1, 3) if high < 1000 * low else (1,)))
-    elif 0 < low <= high < 1 and 1 - low >= LOG_AXIS_RATIO * (1 - high):
+        axes.xaxis.set_major_locator(_locate_log_ticks(low, high))
+    elif scale == "logit":
         axes.set_xscale("logit")
-        axes.set_xticks([tick for tick in (0.1, 0.5, 0.9, 0.97, 0.99, 0.997, 0.999, 0.9999) if low <= tick <= high])
+        gaps = _locate_log_ticks(1 - high, 1 - low).tick_values(1 - high, 1 - low)
+        axes.set_xticks([1 - gap for gap in gaps if low <= round(1 - gap, 12) <= high])
     are_sampled = sweep.trial_title and max(len(f"{value:g}") for value in distinct) > MAX_TICK_CHARACTERS
     if len(distinct) <= MAX_VALUE_TICKS and _are_far_apart(axes, distinct) and not are_sampled:
         axes.set_xticks(distinct)
@@ -393,6 +395,32 @@ def _set_setting_axis(axes: Axes, sweep: SweepFigure, values: pd.Series) -> list
     axes.xaxis.set_minor_locator(NullLocator())
     axes.update_datalim([(low, 1), (high, 1)], updatey=False)  # leave room for cells without a score
     return [float(value) for value in values]
+
+
+def _choose_scale(values: Sequence[float], sampled: SearchRange | None) -> str:
+    """Return the scale on which a search has sampled these ascending values, or else the one that spreads them out.
+
+    >>> [_choose_scale(values, None) for values in ([1, 2, 3], [1, 2, 4], [1, 2, 30], [0.9, 0.99, 0.996])]
+    ['linear', 'log', 'log', 'logit']
+    """
+    low = values[0]
+    high = values[-1]
+    if low <= 0 or (sampled and sampled.distribution != "log"):
+        return "linear"
+    if sampled:
+        return "logit" if sampled.complement else "log"
+    factors = {round(larger / smaller, 6) for smaller, larger in pairwise(values)}
+    is_geometric = len(values) > 2 and len(factors) == 1
+    if is_geometric or high >= LOG_AXIS_RATIO * low:
+        return "log"
+    return "logit" if high < 1 and 1 - low >= LOG_AXIS_RATIO * (1 - high) else "linear"
+
+
+def _locate_log_ticks(low: float, high: float) -> LogLocator:
+    """Return a locator with more ticks per decade for a narrower range."""
+    if high < LOG_AXIS_RATIO * low:
+        return LogLocator(subs=(1, 2, 3, 5))
+    return LogLocator(subs=(1, 3) if high < 1000 * low else (1,))
 
 
 def _space_evenly(axes: Axes, values: pd.Series) -> list[float]:

@@ -8,6 +8,7 @@ from harness.config.expansion.descriptions import describe_unapplied_settings
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import METHOD_COLUMN
+from harness.config.settings.search import SearchRange, parse_search_space
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.reporting.layouts.sweep_caption import write_sweep_caption
 from harness.reporting.layouts.sweep_layout import (
@@ -27,6 +28,7 @@ class SweepFigure:
         metric, metric_title: the score that is plotted, which is the table's first column of numbers.
         trial_title: the heading of the trials' numbers in a search; empty in any other experiment.
         axes: the headings of the settings that vary independently of each other, and of `method` if several are swept.
+        ranges: in a search, the range from which each setting is sampled, unless its values are listed.
         points: the cells to plot, each with the labels of the axes that its method has.
         baseline_cells: the cells that the swept cells are compared with, and the untrained encoder.
 
@@ -38,6 +40,7 @@ class SweepFigure:
     metric_title: str
     trial_title: str
     axes: dict[str, str]
+    ranges: dict[str, SearchRange]
     points: tuple[TableRow, ...]
     baseline_cells: tuple[str, ...]
 
@@ -59,6 +62,7 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
     unvaried = [cell for cell in cells if axes and not cell.declared.trial]
     points = [point for cell in cells for point in _list_points(table_spec, cell)]
     points += [{"cell": cell.id, first_column: cell.labels.full} for cell in untrained]
+    space = parse_search_space(table_spec.search.over) if table_spec.search else {}
     return SweepFigure(
         caption=write_sweep_caption(table_spec, table_spec.main_cells),
         notes=tuple(describe_unapplied_settings(table_spec)),
@@ -66,6 +70,7 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
         metric_title=layout.metric_title(layout.metrics[0]),
         trial_title=layout.columns.get(TRIAL_COLUMN, ""),
         axes={axis: _join_paired(table_spec.experiment, axis, columns) for axis in axes},
+        ranges={setting: values for setting, values in space.items() if isinstance(values, SearchRange)},
         points=tuple(points),
         baseline_cells=tuple(cell.id for cell in (*unvaried, *untrained)),
     )

@@ -355,3 +355,16 @@ def test_a_ranking_shows_the_published_numbers_and_their_source() -> None:
     rings = [line for line in drawing.picture.axes[0].lines if line.get_fillstyle() == "none"]
     assert [line.get_xydata().tolist() for line in rings] == [[[70.5, 0]], [[83.5, 1]]]
     assert "3ea07361" in render_float(drawing)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("drawn_figures")
+def test_each_axis_of_a_search_has_the_scale_of_its_range(write_record: Write) -> None:
+    ranges = ["lr=log:0.2:0.8", "tau=1-log:0.01:0.04", "weight_decay=linear:0.000001:0.01"]
+    declare(["search", *SWEEP[1:], *(f"--over={values}" for values in ranges), "--trials", "8"])
+    finish_all(write_record)
+    _trials, *panels = report_drawing().picture.axes
+    assert [panel.get_xscale() for panel in panels] == ["log", "logit", "linear"]
+    for panel in panels:
+        left, right = panel.get_xlim()
+        assert sum(left <= tick <= right for tick in panel.get_xticks()) >= 2
