@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.config.experiment.definition import name_owner
 from harness.config.saving import experiment_folder, is_saved
-from harness.core.paths import output_folder, output_root
+from harness.core.paths import display_path, output_folder
 from harness.reporting.table import Table
 from harness.study.resolved import ResolvedStudy
 
@@ -31,13 +31,11 @@ class Report:
 
     def add_files(self, what: str, paths: Sequence[Path]) -> None:
         """Add files and a line that lists them. Files with the same stem are abbreviated as `table5b.{csv,md}`."""
-        root = output_root()
         endings: dict[str, list[str]] = {}
         for path in paths:
             # both the stem and the extension may contain dots, as in resnet50.tv_in1k.figure.tex
             stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
-            folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
-            endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))
+            endings.setdefault(display_path(path.parent / stem), []).append(path.name.removeprefix(f"{stem}."))
         names = []
         for stem, ends in endings.items():
             ending = ends[0] if len(ends) == 1 else "{" + ",".join(ends) + "}"

@@ -337,3 +337,13 @@ def test_a_small_report_keeps_the_warnings_of_a_larger_one(own_checkout: Path) -
     file.write_text("\n".join([*warnings, warnings[0].replace("table1a", "table5b")]))
     assert main(["report", "5a", "5b", "21", *arguments]) == 0
     assert sorted(file.read_text().splitlines()) == sorted(warnings), "only the outdated warning is gone"
+
+
+@pytest.mark.usefixtures("without_mlflow")
+def test_the_printed_paths_exist_from_a_subfolder_of_the_checkout(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(own_checkout / "experiments")
+    assert main(["report", "6"]) == 0
+    (notes,) = [word for word in capsys.readouterr().out.split() if word.endswith(".notes.md")]
+    assert Path(notes).is_file()
