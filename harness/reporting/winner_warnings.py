@@ -7,16 +7,17 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import METHOD_COLUMN
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
-from harness.specs.diagnosis import diagnose_pretraining
+from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 from harness.specs.kinds import get_metric
 from harness.tracking.results import Results
 
 BELOW_UNTRAINED = "Scored below the untrained encoder"
 DEGRADED = "Degraded during pretraining, in which the kNN accuracy fell"
+NEAR_COLLAPSE = "Collapsed or close to collapse, by the effective rank or the output std of the projections"
 
 
 def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) -> list[str]:
-    """Return a line for the winners that score below the untrained encoder, and one for those that have degraded."""
+    """Return a line each for the winners that score below the untrained encoder, degrade, or come near collapse."""
     winners = _list_winners(table, table_spec)
     untrained = [cell for cell in table_spec.cells if cell.is_untrained_baseline]
     names = {cell.id: _name_winner(cell, table_spec) for cell in winners}
@@ -24,9 +25,21 @@ def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) 
     lines = []
     if below := [names[cell.id] for cell in winners if _is_below(cell, untrained, table)]:
         lines.append(f"{BELOW_UNTRAINED}: {'; '.join(below)}. Train longer, or try other values, before you publish.")
-    counts = [(cell, _count_degraded_seeds(cell, results)) for cell in winners if not cell.declared.is_extra_evaluation]
-    if degraded := [f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)" for cell, count in counts if count]:
+
+    degraded = []
+    collapsing = []
+    for cell in winners:
+        if cell.declared.is_extra_evaluation:
+            continue
+        diagnoses = _diagnose_seeds(cell, results)
+        if count := sum(diagnosis.state == "degraded" for diagnosis in diagnoses):
+            degraded.append(f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)")
+        if count := sum(diagnosis.is_near_collapse for diagnosis in diagnoses):
+            collapsing.append(f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)")
+    if degraded:
         lines.append(f"{DEGRADED}: {'; '.join(degraded)}. Try lower learning rates before you publish.")
+    if collapsing:
+        lines.append(f"{NEAR_COLLAPSE}: {'; '.join(collapsing)}. Check the learning curves before you publish.")
     return lines
 
 
@@ -61,11 +74,12 @@ def _read_merit(number: CellNumber | None) -> float | None:
     return metric.merit(float(metric.format_value(number.ours)))
 
 
-def _count_degraded_seeds(cell: Cell, results: Results) -> int:
-    count = 0
+def _diagnose_seeds(cell: Cell, results: Results) -> list[Diagnosis]:
+    """Return the diagnosis of each finished pretraining run of a cell that has a learning curve."""
+    diagnoses = []
     for cell_seed in cell.seeds:
         if results.state(cell_seed.encoder_key) == "done":
             reports = [point.metrics for point in results.curve(cell_seed.encoder_key) if not point.is_brief]
-            diagnosis = diagnose_pretraining(reports, "done")
-            count += diagnosis is not None and diagnosis.state == "degraded"
-    return count
+            if diagnosis := diagnose_pretraining(reports, "done"):
+                diagnoses.append(diagnosis)
+    return diagnoses

@@ -48,6 +48,11 @@ class Diagnosis:
     def is_warning(self) -> bool:
         return self.verdict not in ("starting", "learning")
 
+    @property
+    def is_near_collapse(self) -> bool:
+        """Return whether the run has collapsed, or shows a warning sign of collapse."""
+        return self.state == "collapsed" or any(self._describe_signs_of_collapse())
+
     def judge(self, has_collapsed: bool) -> Diagnosis:
         """Return the diagnosis of a run that is past its start."""
         if has_collapsed:
@@ -61,6 +66,9 @@ class Diagnosis:
             lost = round(self.initial_knn - self.knn, 1)
             if lost > 0:
                 yield f"kNN is {lost:.1f} below its initial value"
+        yield from self._describe_signs_of_collapse()
+
+    def _describe_signs_of_collapse(self) -> Iterator[str]:
         spread, highest = self.spread, self.highest_spread
         if spread is not None and highest and spread < min(NEAR_COLLAPSE * COLLAPSED_BELOW_SPREAD, highest / 2):
             yield f"output std has fallen from {highest:.2f} towards collapse"

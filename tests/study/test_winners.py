@@ -8,7 +8,7 @@ import pytest
 
 from harness.cli import main
 from harness.planning.site import read_site
-from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED
+from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED, NEAR_COLLAPSE
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.foreign_encoders import write_timm_folder
@@ -50,6 +50,19 @@ def test_a_winner_below_the_untrained_encoder_or_degraded_is_named_but_not_in_la
         assert ("BYOL" in degraded, "SimCLR" in degraded) == (False, True)
         assert mentions(degraded, 1, 2)
     assert not re.search(f"{BELOW_UNTRAINED}|{DEGRADED}", (FOLDER / "mine.best.tex").read_text())
+
+
+@pytest.mark.parametrize(("rank", "spread"), [(2.5, 0.9), (20.0, 0.3)], ids=["low rank", "falling output std"])
+def test_a_winner_that_is_close_to_collapse_is_named(write_record: Write, rank: float, spread: float) -> None:
+    declare([*SWEEP, "--seeds", "2"])
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    log = read_site().store.metric_log(expand_named("mine").find_cell("byol-base_lr0.2").seeds[0].encoder_key)
+    log.append(1, {"pretrain.loss": 1.0, "pretrain.effective_rank": 20.0, "pretrain.spread": 0.9})
+    log.append(9, {"pretrain.loss": 1.0, "pretrain.effective_rank": rank, "pretrain.spread": spread})
+    (warning,) = Study("mine").report().warnings
+    assert mentions(warning, NEAR_COLLAPSE, "BYOL", 1, 2)
+    assert "SimCLR" not in warning
+    assert NEAR_COLLAPSE in (FOLDER / "supporting" / "mine.best.notes.md").read_text()
 
 
 def test_sound_winners_get_no_warning(write_record: Write) -> None:
