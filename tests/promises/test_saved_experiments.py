@@ -394,7 +394,7 @@ def test_the_final_table_takes_table_options_but_no_other_runs(workspace: Worksp
     workspace.do("report tuned.best --caption Winners --label byol=Ours --replace")
     workspace.do(f"{SEARCH} --seeds 1")
     words = ("Trials", "Winners", "Ours")
-    assert [word for word in words if word in read_table(workspace, "tuned")["md"]] == ["Trials"]
+    assert [word for word in words if word in read_table(workspace, "tuned")["md"]] == ["Trials", "Ours"]
     assert [word for word in words if word in read_table(workspace, "tuned.best")["md"]] == ["Winners", "Ours"]
 
 

@@ -114,6 +114,19 @@ def test_an_imported_encoder_with_one_result_leaves_the_bold_of_several_seeds(wr
     assert report.warnings == []
 
 
+def test_a_label_for_the_final_table_also_renames_the_method_in_the_files_of_the_trials(write_record: Write) -> None:
+    declare(SWEEP)
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    assert main(["report", "mine"]) == 0
+    assert main(["report", "mine.best", "--label", "simclr=Ours", "--replace"]) == 0
+    for name in ("mine.tex", "mine.md", "mine.best.tex"):
+        text = (FOLDER / name).read_text()
+        assert ("Ours" in text, "SimCLR" in text) == (True, False), name
+
+    assert main(["report", "mine", "--label", "simclr=Theirs", "--replace"]) == 0
+    assert "Ours" not in (FOLDER / "mine.best.tex").read_text()
+
+
 def plan_copy(capsys: pytest.CaptureFixture[str], *options: str) -> str:
     """Return the line about kept values that the plan for a copy of `mine` prints; empty if there is none."""
     capsys.readouterr()

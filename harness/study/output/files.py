@@ -98,13 +98,13 @@ class _ReportWriter:
 
         # write the tables first, in case drawing a figure fails
         table_files = {}
-        for table_id, table in self.report.tables.items():
+        for table_id in (*self._list_relabelled_trials(), *self.report.tables):
             if table_id in self.folders:
-                table_files[table_id] = write_table(table, self.folders[table_id])
+                table_files[table_id] = write_table(self.built.tables[table_id], self.folders[table_id])
         deletions = _delete_former_tables(self.study, self.folders)
         self._draw_papers_figures()
 
-        for table_id in self.report.tables:
+        for table_id in (*self._list_relabelled_trials(), *self.report.tables):
             if table_id in self.printed:
                 self._print_table(table_id)
             if table_id in table_files:
@@ -123,6 +123,12 @@ class _ReportWriter:
             *self._explain_missing_files(),
         ]
         return self.report
+
+    def _list_relabelled_trials(self) -> list[str]:
+        """Return NAME for `report NAME.best --replace`. It is not printed, but its files show the same labels."""
+        if not self.study.replaces:
+            return []
+        return [name for name in self.study.only_finals if name not in self.report.tables]
 
     def _is_custom(self, table_id: str) -> bool:
         return not self.study.experiments[table_id].is_packaged
