@@ -13,6 +13,7 @@ from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.config.find_files import ACCEPTANCE_FILES
 from harness.reporting.formats.markdown import render_markdown, render_notes
+from harness.reporting.formats.text_table import find_best_numbers
 from harness.specs.optimizers import peak_learning_rate
 from harness.specs.style import ViewStyle
 from harness.tracking.records import Record, RunsFolder
@@ -99,6 +100,7 @@ def test_the_published_archive_shows_the_current_texts_and_no_paper() -> None:
     assert set(experiment.display.legend) <= set(table.layout.legend)
     assert set(experiment.display.notes) <= set(table.layout.notes)
     assert "paper" not in render_markdown(table) + render_notes(table)
+    assert find_best_numbers(table) == set(), "one run of each method is too little for bold"
     assert [number.verdict for number in table.numbers.values()] == [None, None, None]
 
 

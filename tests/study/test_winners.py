@@ -84,6 +84,7 @@ def test_bold_needs_two_seeds(write_record: Write, seeds: int, bold: list[str]) 
     finish_sweep(write_record, byol=55, simclr=60, untrained=50)
     Study("mine").report()
     assert re.findall(r"\\textbf\{([\d.]+)", (FOLDER / "mine.best.tex").read_text()) == bold
+    assert ("Bold" in (FOLDER / "mine.best.tex").read_text()) == bool(bold)
 
 
 def test_a_table_of_winners_leaves_the_setup_to_its_notes_file(write_record: Write) -> None:

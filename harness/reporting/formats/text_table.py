@@ -7,10 +7,17 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Literal
 
-from harness.config.experiment.labels import title_dataset
+from harness.config.experiment.labels import lower_heading, title_dataset
 from harness.reporting.captions import describe_table
 from harness.reporting.frame import MarkCounts
-from harness.reporting.layouts.table_layout import GROUP_LABEL, LabelValue, NumberColumn, TableRow, cells_by_group
+from harness.reporting.layouts.table_layout import (
+    GROUP_KEY,
+    GROUP_LABEL,
+    LabelValue,
+    NumberColumn,
+    TableRow,
+    cells_by_group,
+)
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, TOO_FEW_SEEDS, CellNumber, Difference
 from harness.reporting.table import Table, format_setting
 from harness.specs.datasets import is_synthetic
@@ -359,8 +366,8 @@ def _title_dataset(name: str) -> str:
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     """Return the numbers to print in bold: the best of two or more, including ties after rounding.
 
-    Our best number is bold only when the whole group has all its seeds, and enough of them. A difference is bold if
-    it is significant.
+    Our best number is bold only when the whole group has all its seeds. A group with too few seeds has no bold, even
+    among its published numbers. A difference is bold if it is significant.
     """
     best: set[tuple[str, str, Side]] = set()
     if table.shows_differences:
@@ -368,13 +375,15 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
             if difference.is_significant:
                 best.add((difference.number.cell_id, difference.number.metric, "ours difference"))
     for metric, compared in _group_compared_numbers(table):
+        if any(number.cell_id in table.single_runs and number.status != "quoted" for number in compared):
+            continue
         published = {number.cell_id: number.paper.mean for number in compared if number.paper}
         best.update((cell_id, metric, "paper") for cell_id in _find_best_cells(published, metric))
         measured = [number for number in compared if number.status != "quoted"]
         ours = {
             number.cell_id: number.ours for number in measured if number.ours is not None and not number.lacks_seeds
         }
-        if all(number.cell_id in ours and number.cell_id not in table.single_runs for number in measured):
+        if all(number.cell_id in ours for number in measured):
             values = ours | published if table.in_papers_shape else ours
             best.update((cell_id, metric, "ours") for cell_id in _find_best_cells(values, metric))
     return best
@@ -413,7 +422,7 @@ def legend_lines(table: Table) -> list[str]:
     """Return one line for each symbol in the table, plus the layout's legend."""
     layout = table.layout
     lines = [describe_table(table)] if layout.custom_caption else []  # a custom caption may omit the setup
-    lines += [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
+    lines += [*_name_metrics(table), *_explain_signs(table), *_explain_bold(table), *_explain_differences(table)]
     for metric in filter(layout.is_diagnostic, layout.metrics):
         scale = f"1 is healthy, < {COLLAPSED_BELOW_SPREAD} collapsed"
         lines.append(f"{layout.metric_title(metric)}: normalised standard deviation of the projections ({scale}).")
@@ -460,6 +469,23 @@ def _explain_signs(table: Table) -> Iterator[str]:
         yield f"{DIFFERENT_SIGN} differs from the published number by more than one point and more than seed noise."
     if any(map(table.quotes, table.numbers.values())):
         yield f"{QUOTED_SIGN} published result, not reproduced here."
+
+
+def _explain_bold(table: Table) -> Iterator[str]:
+    """Yield which numbers compete for bold, if any is bold. Bold differences are explained with their column."""
+    _, columns = list_columns(table)
+    scores = [column for column in columns if not column.side.endswith(" difference")]
+    if not any(entry.bold for column in scores for entry in column.entries):
+        return
+    rule = table.layout.bold
+    scope = "evaluation" if table.pivot else "column"
+    if rule.across_groups:
+        scope = "metric"
+    if rule.within and any(row.get(rule.within) for row in table.rows):
+        scope += (
+            " and method" if rule.within == GROUP_KEY else f" and {lower_heading(table.layout.columns[rule.within])}"
+        )
+    yield f"Bold: the best value per {scope}."
 
 
 def _explain_differences(table: Table) -> Iterator[str]:

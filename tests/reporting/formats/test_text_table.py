@@ -30,7 +30,7 @@ from tests.support.tiers import soak_except
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
 # how each mark looks in a row, by the beginning of its line in the legend
-PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\(\d/\d\)"}
+PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\(\d/\d\)", "Bold:": r"\*\*\d"}
 
 
 @pytest.mark.slow
@@ -91,7 +91,7 @@ def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
 
 
 def test_the_legend_says_why_a_table_has_no_numbers(example_table: Build) -> None:
-    (pending,) = legend_lines(example_table("5b", "none"))
+    _bold, pending = legend_lines(example_table("5b", "none"))
     unprepared, *_ = legend_lines(example_table("10", "none"))
     assert pending[:3] == unprepared[:3] == "-- "
     assert pending != unprepared
