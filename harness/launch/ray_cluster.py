@@ -9,12 +9,13 @@ import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from tempfile import gettempdir, mkdtemp
 
 import ray
-from ray._private import ray_constants
+from ray._private import ray_constants, services
 from ray.exceptions import AuthenticationError, GetTimeoutError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
@@ -104,7 +105,8 @@ def _run_local_ray() -> Iterator[None]:
     folder = _make_private_folder()
     has_failed = False
     try:
-        _start_local_ray(folder)
+        with _start_in_own_process_groups():
+            _start_local_ray(folder)
         yield
     except Exception as error:
         has_failed = isinstance(error, RayStartError) or not isinstance(error, UserError | OSError)
@@ -116,6 +118,22 @@ def _run_local_ray() -> Iterator[None]:
             print_notice(f"Ray's logs are in {folder}/ray")
         else:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+@contextmanager
+def _start_in_own_process_groups() -> Iterator[None]:
+    """Keep Ray's processes out of this process group, to which `timeout` and `kill %1` send their SIGTERM.
+
+    Ray must outlive the signal, because the runs need it while they stop. Linux still ends Ray if this process is
+    killed. On other systems, Ray relies on the shared group for that, so nothing changes there.
+    """
+    popen = vars(services)["ConsolePopen"]  # Ray has no option for this
+    if sys.platform == "linux":
+        vars(services)["ConsolePopen"] = partial(popen, process_group=0)
+    try:
+        yield
+    finally:
+        vars(services)["ConsolePopen"] = popen
 
 
 def _make_private_folder() -> str:

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 from unittest.mock import Mock
 
+import psutil
 import pytest
 
 from harness.core.errors import ConfigError
@@ -159,3 +160,11 @@ def test_a_node_is_found_whose_workers_cannot_import_ffcv() -> None:
     with ray_cluster.ray.init(address="local", num_cpus=1, **options):
         nodes = list(ray_cluster.list_nodes())
         assert ray_cluster.find_nodes_without_ffcv(nodes) == nodes != []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, Ray needs the shared process group")
+def test_a_signal_to_the_commands_process_group_does_not_reach_a_local_ray() -> None:
+    with connect_to_ray(None):
+        groups = {child.name(): os.getpgid(child.pid) for child in psutil.Process().children()}
+    assert os.getpgrp() not in (groups["gcs_server"], groups["raylet"])
