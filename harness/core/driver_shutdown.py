@@ -4,14 +4,19 @@ It uses Python's signal handlers, because a sweep must disconnect from Ray in it
 raise an exception in this thread.
 """
 
+import os
 import signal
+import threading
 import time
 from collections.abc import Callable
 from types import FrameType
 
+from harness.core.text import print_notice
+
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # seconds until a sweep must have ended; SLURM and others often allow 30 s, and ending Python takes a part of them
 GRACE_SECONDS = 25.0
+DISCONNECT_SECONDS = 3.0  # after SIGTERM, the process exits if it is still waiting for Ray this much later
 # A second signal within this many seconds is a duplicate. `timeout` signals a process and then its whole group, and
 # some schedulers repeat SIGTERM after a second.
 DUPLICATE_SIGNAL_SECONDS = 2.0
@@ -33,12 +38,16 @@ class DriverShutdown:
     called, the first signal only asks the sweep to end: the runs are told to stop, and no more start. If a
     second signal arrives, or if the sweep has not ended after GRACE_SECONDS, StoppedBySignal is raised in the main
     thread. A later sweep continues stopped runs from their last checkpoints.
+
+    No handler runs while the main thread waits for a dead Ray, as after a SIGTERM to every process of a job. A timer
+    then ends the process.
     """
 
     def __init__(self) -> None:
         self._request_end: Callable[[], None] | None = None
         self._signal = 0  # the number of the first signal
         self._signal_time = 0.0
+        self._last_resort = threading.Timer(GRACE_SECONDS + DISCONNECT_SECONDS, _exit_now)
 
     def __enter__(self) -> DriverShutdown:
         self._previous_handlers = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGALRM)}
@@ -47,6 +56,7 @@ class DriverShutdown:
 
     def __exit__(self, _kind: type | None, error: BaseException | None, _trace: object) -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)
+        self._last_resort.cancel()
         for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
         # while Ray starts, its own signal handler turns SIGTERM into a SystemExit
@@ -81,7 +91,16 @@ class DriverShutdown:
         self._signal = number
         self._signal_time = time.monotonic()
         signal.setitimer(signal.ITIMER_REAL, GRACE_SECONDS)
+        if number == signal.SIGTERM:  # Ctrl-C must not end the kernel of a notebook
+            self._last_resort.start()
         self._request_end()
 
     def _on_timeout(self, _number: int, _frame: FrameType | None) -> None:
         raise StoppedBySignal(self._signal)
+
+
+def _exit_now() -> None:
+    try:
+        print_notice(f"stopped without waiting for Ray; {RESUME_HINT}")
+    finally:  # the reader of the output may have ended too
+        os._exit(128 + signal.SIGTERM)
