@@ -98,7 +98,7 @@ def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch) -> Non
     """Generated images take the place of the birds and of Imagenette, on which a ResNet-18 takes only a few steps."""
     for number in range(160):
         write_file(Path(f"birds/class{number % 2}/{number}.jpg"), encode_jpeg(generate_picture(number % 2, number)))
-    blocks = defaultdict(list)
+    blocks = defaultdict[str, list[str]](list)
     for language, block in BLOCK.findall((DOCS / "walkthrough.md").read_text()):
         blocks[language] += block.splitlines() if language == "bash" else [block]
     (method, loading), (latex,) = blocks["python"], blocks["latex"]
