@@ -9,7 +9,7 @@ from statistics import fmean, median
 from typing import Any
 
 import torch
-from torch.profiler import ProfilerActivity, profile
+from torch.profiler import ProfilerActivity
 
 from harness.core.devices import wait_for_gpu
 from harness.training.cuda_graph import CAPTURE_STEP
@@ -119,7 +119,7 @@ def _list_kernels(device: torch.device) -> Iterator[None]:
     """Yield before a few steps, and return each kernel's calls and milliseconds per step; a CPU has operators."""
     activity = ProfilerActivity.CPU if device.type == "cpu" else ProfilerActivity.CUDA
     wait_for_gpu()
-    with profile(activities=[activity]) as profiler:
+    with torch.profiler.profile(activities=[activity]) as profiler:
         for _ in range(PROFILED_STEPS):
             yield
         wait_for_gpu()

@@ -1,6 +1,8 @@
 """Let several programs compile side by side, each in its own process, and then give each of them the GPU alone."""
 
+import faulthandler
 import os
+import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -66,6 +68,7 @@ def measure_round(jobs: Sequence[Job]) -> Iterator[tuple[Job, dict[str, Any] | N
                     yield job, pipe.recv()
             process.join()
             if process.exitcode:
+                print(f"{job.workload.name}, {job.program.task}: exit code {process.exitcode}", file=sys.stderr)
                 yield job, None
     finally:
         for _, process, _ in started:
@@ -77,6 +80,7 @@ def _execute(job: Job, pipe: Connection) -> None:
         pipe.send("ready")
         pipe.recv()
 
+    faulthandler.enable()
     workload = job.workload
     for variable in CACHE_VARIABLES:  # with an empty cache, the first step takes as long as on a new machine
         os.environ[variable] = tempfile.mkdtemp(dir=workload.images.parent)
