@@ -214,7 +214,8 @@ def draw_ranking(sweep: SweepFigure, cells: pd.DataFrame) -> Figure:
     values.spines["right"].set_visible(False)
     if _shows_published(figure):
         ours = Line2D([], [], color="black", marker="o", linestyle="", label="ours")
-        ring = Line2D([], [], color="black", **PUBLISHED_STYLE | {"label": "published (in parentheses)"})
+        ring = Line2D([], [], color="black", **PUBLISHED_STYLE)
+        ring.set_label("published (in parentheses)")
         add_legend(figure, [ours, ring])
     return figure
 
