@@ -126,17 +126,12 @@ class CellNumber:
             return None
         return self.ours - self.paper.mean
 
-    @property
-    def is_comparable(self) -> bool:
-        """Return whether this is a percentage from all seeds, with the published data and scale."""
-        if not self.values or self.lacks_seeds:
-            return False
-        return self.at_paper_scale and not self.is_toy and get_metric(self.metric).unit == "percent"
-
     @cached_property
     def verdict(self) -> Verdict | None:
-        """Compare with the published number, if ours is comparable and the noise of the published number is known."""
-        if self.paper is None or not self.paper.has_known_noise or not self.is_comparable:
+        """Compare with the paper. This requires a percentage metric, all seeds, and the paper's data and scale."""
+        if self.paper is None or not self.paper.has_known_noise or not self.values or self.lacks_seeds:
+            return None
+        if self.is_toy or not self.at_paper_scale or get_metric(self.metric).unit != "percent":
             return None
         return judge_number(self.values.values(), self.paper)
 

@@ -358,7 +358,9 @@ def _describe_unjudged(table: Table) -> Iterator[str]:
     names = _name_numbers(table)
     unjudged = []
     for place, number in table.numbers.items():
-        if number.paper and number.is_comparable and not number.verdict:
+        if number.paper is None or number.paper.has_known_noise:
+            continue
+        if number.status == "complete" and not number.is_toy and get_metric(number.metric).unit == "percent":
             unjudged.append(f"{names[place]} ({number.delta:+.1f})")
     if unjudged:
         yield f"Ours minus the published number: {'; '.join(unjudged)}."
