@@ -149,7 +149,7 @@ def test_deepminds_run_is_reported_from_an_archive_that_saved_it_under_any_name(
     lines = capsys.readouterr().out.splitlines()
     assert any(mentions(line, "BYOL", 90.1, 91.4, 92.3) for line in lines)
     assert any(mentions(line, "DeepMind", 1.5) for line in lines), "the protocol's margin is shown"
-    (notes,) = Path().glob("tables/built/*-from-results/supporting/*.notes.md")
+    (notes,) = tmp_path.glob("tables/built/*-from-results/supporting/*.notes.md")
     assert mentions(notes.read_text(), "-0.9"), "the notes have the difference to compare with the margin"
 
 
