@@ -34,4 +34,5 @@ def format_results(results: Sequence[dict[str, Any]]) -> str:
 def _format_number(measured: float | None, predicted: float | None) -> str:
     if measured is None:
         return ""
-    return f"{measured:,.0f}" if predicted is None else f"{measured:,.0f} ({predicted:,.0f})"
+    layout = ",.1f" if measured < 50 else ",.0f"
+    return f"{measured:{layout}}" if predicted is None else f"{measured:{layout}} ({predicted:{layout}})"
