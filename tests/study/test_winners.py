@@ -14,6 +14,7 @@ from harness.tracking.records import Record
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.messages import mentions
 from tests.support.sweeps import declare, expand_named, finish
+from tests.support.yaml_files import edit_yaml
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow", "drawn_figures")
 Write = Callable[..., Record]
@@ -126,6 +127,16 @@ def test_a_label_for_the_final_table_also_renames_the_method_in_the_files_of_the
 
     assert main(["report", "mine", "--label", "simclr=Theirs", "--replace"]) == 0
     assert "Ours" not in (FOLDER / "mine.best.tex").read_text()
+
+
+def test_a_typed_label_replaces_the_one_that_the_file_gives_to_the_final_table(write_record: Write) -> None:
+    declare(SWEEP)
+    with edit_yaml(FOLDER / "experiment.yaml") as saved:
+        saved["best"] = {"labels": {"simclr": "Old"}}
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    assert main(["report", "mine.best", "--label", "simclr=Ours", "--replace"]) == 0
+    text = (FOLDER / "mine.best.tex").read_text()
+    assert ("Ours" in text, "Old" in text) == (True, False)
 
 
 def plan_copy(capsys: pytest.CaptureFixture[str], *options: str) -> str:
