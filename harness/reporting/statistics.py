@@ -405,8 +405,9 @@ class Difference:
             line += f"; no verdict ({self.obstacle})"
         elif self.sign == 0 or not self.paper:
             line += f"; {self._outcome}"
-        if self.paper is not None:
-            line += f". The paper reports {self.format_paper()}" + (f" on {paper_dataset}" if paper_dataset else "")
+        if self.number.paper and self.paper is not None:
+            published = "The paper reports" if self.number.paper.has_known_noise else "The published difference is"
+            line += f". {published} {self.format_paper()}" + (f" on {paper_dataset}" if paper_dataset else "")
         return f"{line}."
 
 

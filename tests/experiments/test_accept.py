@@ -105,6 +105,12 @@ def test_the_published_archive_shows_the_current_texts_and_no_paper() -> None:
 
 
 @pytest.mark.usefixtures("own_checkout", "drawn_figures")
+def test_lightlys_difference_between_the_methods_is_not_the_papers() -> None:
+    text = str(Study("accept-imagenette", source=ARCHIVE, baseline="simclr").report())
+    assert ("-13.0" in text, "paper" in text) == (True, False)
+
+
+@pytest.mark.usefixtures("own_checkout", "drawn_figures")
 def test_no_output_names_a_profile_that_affects_no_run() -> None:
     report = Study("accept-imagenette", source=ARCHIVE).report()
     (table,) = report.tables.values()
