@@ -43,9 +43,9 @@ class Schedule:
 
     @property
     def first_table_hours(self) -> float | None:
-        """Return the hours until the first seed's runs have ended; None if none or all runs belong to that seed."""
+        """Return the hours until the first seed's runs have ended; None if there are none, or one ends last."""
         ends = [self.ends[run.key] for run in self.runs if run.seed_position == 0]
-        return max(ends) if 0 < len(ends) < len(self.runs) else None
+        return max(ends) if ends and max(ends) < self.wall_hours else None
 
     @property
     def busy_fraction(self) -> float:

@@ -33,6 +33,10 @@ def test_the_reruns_wait_for_all_trials_however_many_gpus_there_are() -> None:
     assert min(search.schedule.starts[run.key] for run in search.later_runs) == last_trial
 
 
+def test_no_earlier_table_is_promised_if_the_first_seed_ends_last() -> None:
+    assert plan_search(gpus=64).first_table_hours is None
+
+
 def test_the_guessed_reruns_are_not_among_the_runs_to_start() -> None:
     search = plan_search()
     assert {run.seed for run in search.todo} == {0}
