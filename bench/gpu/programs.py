@@ -47,7 +47,7 @@ def step_harness(workload: Workload, meter: Meter) -> None:
         state.cuda_graph = CudaGraph()
     for _ in meter.steps(HARNESS, batch_size):
         train_step(state, [views])
-    if state.cuda_graph is not None:  # runs on several GPUs have no graph
+    if state.cuda_graph and state.cuda_graph.is_captured:  # runs on several GPUs have no graph
         state.cuda_graph = None
         for _ in meter.steps(f"{HARNESS}, no CUDA graph", batch_size):
             train_step(state, [views])
