@@ -106,8 +106,8 @@ def execute_runs(folder: Path, data: Path, keys: list[str], device: str) -> None
         execute_run(key, context)
 
 
-def execute_runs_as_rank(rank: int, folder: Path, data: Path, keys: list[str]) -> None:
-    execute_runs(folder, data, keys, f"cuda:{rank}")
+def execute_runs_as_rank(_rank: int, folder: Path, data: Path, keys: list[str]) -> None:
+    execute_runs(folder, data, keys, f"cuda:{torch.cuda.current_device()}")
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -10,7 +10,6 @@ from multiprocessing.context import ForkServerContext
 from pathlib import Path
 from typing import Any
 
-import pytest
 import torch
 import torch.distributed as dist
 from torch.testing._internal.distributed.fake_pg import FakeStore
@@ -44,11 +43,9 @@ def run_on_ranks(
 ) -> list[Any]:
     """Return the results of `work(rank, *given)` on `world` ranks; `work` must be a module-level function.
 
-    on_gpus: whether each rank has the GPU of its number, and communicates only through NCCL.
+    on_gpus: whether each rank has a GPU as its current device, and communicates only through NCCL.
     silent_rank_s: how many seconds a rank waits for an answer of another rank.
     """
-    if on_gpus and torch.cuda.device_count() < world:
-        pytest.skip("no second gpu here")
     method = preloaded_process_context().get_start_method()  # torch expects the name of the context
     with tempfile.TemporaryDirectory() as folder:
         arguments = (world, on_gpus, silent_rank_s, folder, dict(os.environ), work, given)
@@ -73,7 +70,9 @@ def _rank(
     backend = "gloo"
     if on_gpus:
         backend = "nccl"
-        torch.cuda.set_device(rank)
+        torch.cuda.set_device(rank % torch.cuda.device_count())
+        if torch.cuda.device_count() < world:  # NCCL lets ranks share a GPU only if it takes them for different hosts
+            os.environ |= {"NCCL_HOSTID": f"rank{rank}", "NCCL_SOCKET_IFNAME": "lo", "NCCL_IB_DISABLE": "1"}
 
     patience = timedelta(seconds=silent_rank_s)
     dist.init_process_group(backend, f"file://{folder}/meeting", patience, world_size=world, rank=rank)

@@ -116,9 +116,9 @@ def test_the_host_does_not_wait_for_an_update(name: str, tmp_path: Path) -> None
             train_step(state, [(first, second)])
 
 
-def _update_without_waits(rank: int) -> None:
+def _update_without_waits(_rank: int) -> None:
     """Execute each variant of an update on one of two ranks."""
-    device = torch.device("cuda", rank)
+    device = torch.device("cuda", torch.cuda.current_device())
     for objective, statistics in itertools.product((BYOL, SIMCLR), (8, 4, 2)):
         spec = pretrain_spec(objective, update=8, statistics=statistics)
         state = initial_state(spec, device)
