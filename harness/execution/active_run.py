@@ -16,6 +16,7 @@ import torch
 from harness.core.custom_code import find_versions, list_packages
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.core.errors import UserError
+from harness.core.files import path_exists
 from harness.core.from_dict import from_dict
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import caveats
@@ -33,6 +34,7 @@ from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.code_version import code_digest, remember_code
 from harness.tracking.inputs import output_digest, read_inputs
 from harness.tracking.records import (
+    CAPTURED_FILE,
     CHECKPOINTS_FOLDER,
     CodeVersion,
     Record,
@@ -133,6 +135,9 @@ class ActiveRun:
         record = replace(record, output=output_digest(record))
         if self.training_spec.is_compiled:
             record = replace(record, environment=record.environment | {"compiled": self.compiles})
+        if self.spec.is_pretraining and is_accelerator(torch.device(self.context.device)):
+            has_graph = path_exists(self.folder / CAPTURED_FILE)
+            record = replace(record, environment=record.environment | {"cuda_graph": has_graph})
         world, _ = world_and_rank()
         observer = self.observer
         spent_s = observer.spent_s

@@ -39,6 +39,8 @@ from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lea
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.records import (
     ACCEPTED_CODE_FILE,
+    CAPTURED_FILE,
+    CAPTURING_FILE,
     CHECKPOINTS_FOLDER,
     FINISHED_STATES,
     METRICS_FILE,
@@ -62,6 +64,8 @@ INHERITED_FILES = (
     *INHERITED_FOLDERS,
     SELECTION_FILE,
     ACCEPTED_CODE_FILE,
+    CAPTURING_FILE,
+    CAPTURED_FILE,
     PROGRESS_FILE,
     METRICS_FILE,
     SYSTEM_METRICS_FILE,

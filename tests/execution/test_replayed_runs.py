@@ -74,7 +74,9 @@ def without_graph(tmp_path_factory: pytest.TempPathFactory, data: Path) -> dict[
     with patch.object(cuda_graph, "MOST_MEMORY_SHARE", 0.0):
         for cell_id in ("byol", "simclr"):
             key, context = write_run(tmp_path_factory.mktemp(cell_id), data, cell_id)
-            outcomes[cell_id] = describe_outcome(execute_run(key, context), context)
+            record = execute_run(key, context)
+            assert record.environment["cuda_graph"] is False
+            outcomes[cell_id] = describe_outcome(record, context)
     return outcomes
 
 
@@ -83,7 +85,9 @@ def test_two_replayed_runs_in_one_process_equal_ordinary_runs(
 ) -> None:
     for cell_id, expected in without_graph.items():
         key, context = write_run(tmp_path, data, cell_id)
-        assert describe_outcome(execute_run(key, context), context) == expected
+        record = execute_run(key, context)
+        assert describe_outcome(record, context) == expected
+        assert (record.environment["cuda_graph"], record.notes) == (True, ())
     assert len(replays) == 2 * (STEPS - WARM_UP_STEPS)
 
 
@@ -95,6 +99,22 @@ def test_a_resumed_run_captures_again_and_equals_an_ordinary_run(
         execute_run(key, context, stop_requested=lambda: len(replays) == 2)
     assert describe_outcome(execute_run(key, context), context) == without_graph["byol"]
     assert len(replays) == STEPS - 2 * WARM_UP_STEPS
+
+
+def test_a_failed_capture_costs_one_attempt_and_changes_no_result(
+    without_graph: dict[str, object], replays: list[object], tmp_path: Path, data: Path
+) -> None:
+    key, context = write_run(tmp_path, data)
+    with patch.object(torch.cuda, "graph", side_effect=RuntimeError("planted")):
+        with pytest.raises(RuntimeError, match="planted"):
+            execute_run(key, context)
+        with pytest.raises(Stopped):  # the attempt after this one must remember the failure too
+            execute_run(key, context, stop_requested=lambda: True)
+        record = execute_run(key, context)
+    assert describe_outcome(record, context) == without_graph["byol"]
+    assert (record.environment["cuda_graph"], replays) == (False, [])
+    (note,) = record.notes
+    assert "CUDA graph" in note
 
 
 def test_the_memory_of_a_graph_is_free_before_the_final_scoring(

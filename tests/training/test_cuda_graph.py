@@ -83,3 +83,19 @@ def test_a_run_that_fills_the_gpu_keeps_no_graph(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(cuda_graph, "MOST_MEMORY_SHARE", 0.0)
     _, steps_in_python = train(SPECS["byol"], CudaGraph())
     assert steps_in_python == STEPS
+
+
+def test_a_refused_graph_leaves_no_memory_of_its_warm_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cuda_graph, "MOST_MEMORY_SHARE", 0.0)
+    activation_bytes = 2**28
+
+    def passes(_microbatches: object) -> tuple[Tensor, dict[str, Tensor]]:
+        torch.empty(activation_bytes, dtype=torch.uint8, device=GPU)
+        return torch.zeros((), device=GPU), {}
+
+    graph = CudaGraph()
+    reserved = []
+    for _ in range(STEPS):
+        graph.run(passes, [])
+        reserved.append(torch.cuda.memory_reserved())
+    assert max(reserved) < reserved[0] + activation_bytes / 2
