@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from statistics import fmean, median
 from typing import Any
+from unittest.mock import patch
 
 import torch
 from torch.profiler import ProfilerActivity
@@ -35,11 +36,14 @@ class Meter:
     report: Callable[[dict[str, Any]], None]
     has_turn: bool = False
 
-    def steps(self, program: str, batch_size: int) -> Iterator[None]:
-        """Yield before each step, and report the result after the last one."""
-        result: dict[str, Any] = {"program": program, "batch_size": batch_size}
+    def steps(self, program: str, batch_size: int, lists_kernels: bool = True) -> Iterator[None]:
+        """Yield before each step, and report the result after the last one.
+
+        The profiler, which lists the kernels, slows down all later launches of its process, so nothing may follow it.
+        """
+        result: dict[str, Any] = {"program": program, "batch_size": batch_size, "kernels": []}
         if not self.has_turn:
-            result["first_step_s"] = yield from self._compile()
+            yield from self._compile()
         for _ in range(CAPTURE_STEP):
             yield
         torch.cuda.empty_cache()  # cuDNN's search leaves much memory behind
@@ -53,26 +57,25 @@ class Meter:
             result["busy_percent"] = fmean(percentages) if percentages else None
             result["memory_gb"] = torch.cuda.max_memory_reserved() / 1e9
             result["host_ms"] = yield from _time_host()
+            result["cuda_graph"] = yield from _detect_graph()
         result["images_per_s"] = batch_size / step_s
-        result["kernels"] = yield from _list_kernels(self.device)
+        if lists_kernels:
+            result["kernels"] = yield from _list_kernels(self.device)
         self.report(result)
 
     def _compile(self) -> Iterator[None]:
-        """Yield before the first step, wait for this program's turn, and return the seconds up to the step's end."""
+        """Yield before the first step, and then wait for this program's turn."""
         # Other programs would mislead cuDNN's search for the fastest kernels. torch remembers cuDNN's choices for each
         # value of `deterministic`, so it searches again afterwards.
         cudnn = torch.backends.cudnn
         limit = cudnn.benchmark_limit
         cudnn.deterministic, cudnn.benchmark_limit = True, 1
-        began = time.perf_counter()
         yield
         wait_for_gpu()
-        seconds = time.perf_counter() - began
         torch.cuda.empty_cache()
         self.wait_for_turn()
         self.has_turn = True
         cudnn.deterministic, cudnn.benchmark_limit = False, limit
-        return seconds
 
 
 def _time_steps(seconds: float) -> Iterator[None]:
@@ -96,6 +99,14 @@ def _time_host() -> Iterator[None]:
         yield
         times.append(1000 * (time.perf_counter() - began))
     return median(times)
+
+
+def _detect_graph() -> Iterator[None]:
+    """Yield before one step, and return whether it replays a CUDA graph."""
+    graph_class = torch.cuda.CUDAGraph
+    with patch.object(graph_class, "replay", autospec=True, side_effect=graph_class.replay) as replay:
+        yield
+    return replay.called
 
 
 @contextmanager

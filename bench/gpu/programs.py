@@ -1,5 +1,6 @@
 """The programs that are measured. Each runs in a process of its own, and takes a step whenever its meter says so."""
 
+import math
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -43,23 +44,33 @@ def step_harness(workload: Workload, meter: Meter) -> None:
     views = draw_views(workload, torch.channels_last)
     if can_compile_kernels(device):
         compile_networks(state)
-    if has_streams(device):
+    if has_streams(device):  # runs on several GPUs have no graph
+        for _ in meter.steps(f"{HARNESS}, no CUDA graph", batch_size, lists_kernels=False):
+            train_step(state, [views])
         state.cuda_graph = CudaGraph()
     for _ in meter.steps(HARNESS, batch_size):
         train_step(state, [views])
-    if state.cuda_graph and state.cuda_graph.is_captured:  # runs on several GPUs have no graph
-        state.cuda_graph = None
-        for _ in meter.steps(f"{HARNESS}, no CUDA graph", batch_size):
-            train_step(state, [views])
 
 
 def step_pytorch(workload: Workload, meter: Meter) -> None:
+    """Train with torch's own layers. Its CUDA graph has the optimizer and the EMA too, because they are constant."""
     compiles = can_compile_kernels(workload.device)
     views = draw_views(workload, torch.channels_last)
     wrap = partial(torch.compile, disable=not compiles)
     step = step_peers.plain(workload.pretraining, views, workload.device, wrap)
-    for _ in meter.steps("PyTorch, compiled" if compiles else "PyTorch", len(views[0])):
+    name = "PyTorch, compiled" if compiles else "PyTorch"
+    if has_streams(workload.device):
+        for _ in meter.steps(f"{name}, no CUDA graph", len(views[0]), lists_kernels=False):
+            step()
+        step = partial(CudaGraph().run, partial(run_as_passes, step), [])
+    for _ in meter.steps(name, len(views[0])):
         step()
+
+
+def run_as_passes(step: Callable[[], None], _microbatches: object) -> tuple[Tensor, dict[str, Tensor]]:
+    """Run a step, and return what `CudaGraph` expects in place of a loss and outputs."""
+    step()
+    return torch.zeros(()), {}
 
 
 def step_lightly(workload: Workload, meter: Meter) -> None:
@@ -77,6 +88,7 @@ def run_harness(task: str, workload: Workload, meter: Meter) -> None:
         commit="benchmark",
         threads=workload.cores,
         device=str(workload.device),
+        checkpoint_seconds=math.inf,  # a long run spends at most 1 % on them, but one would distort these few seconds
         compiles=can_compile_kernels(workload.device),
     )
     spec = workload.choose_spec(task)

@@ -1,9 +1,7 @@
 """Let several programs compile side by side, each in its own process, and then give each of them the GPU alone."""
 
 import faulthandler
-import os
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,7 +15,7 @@ from bench.gpu.meter import Meter
 from bench.gpu.programs import Program
 from bench.gpu.workloads import Workload, find_usable_bytes
 from harness.config.site_settings import data_folder
-from harness.core.compile_cache import CACHE_VARIABLES
+from harness.core.compile_cache import use_private_compile_cache
 from harness.core.parallel_map import usable_cores
 from harness.specs.datasets import find_prepared_datasets
 from harness.training.precision import prepare_device
@@ -82,8 +80,7 @@ def _execute(job: Job, pipe: Connection) -> None:
 
     faulthandler.enable()
     workload = job.workload
-    for variable in CACHE_VARIABLES:  # with an empty cache, the first step takes as long as on a new machine
-        os.environ[variable] = tempfile.mkdtemp(dir=workload.images.parent)
+    use_private_compile_cache()
     find_prepared_datasets(data_folder())
     torch.set_num_threads(workload.cores)
     prepare_device(workload.pretraining.precision, workload.device)

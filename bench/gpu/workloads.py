@@ -14,8 +14,7 @@ from harness.core.devices import device_name, supports_bfloat16
 from harness.core.parallel_map import parallel_map, usable_cores
 from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.evaluation.linear.spec import LinearSpec
-from harness.planning.compile_time import COMPILE_S
-from harness.planning.cost import MachineSpeeds, estimate_cost, peak_gpu_bytes
+from harness.planning.cost import CUDA_OVERHEAD_BYTES, MachineSpeeds, estimate_cost, peak_gpu_bytes
 from harness.planning.gpus import USABLE_MEMORY
 from harness.planning.machines import index_by_device
 from harness.specs.base import RunSpec
@@ -77,8 +76,7 @@ class Workload:
             hours = max(cost.compute_hours, cost.host_hours)
         predicted = {"images_per_s": spec.updates * spec.global_batch_size / (3600 * hours)}
         if self.device.type == "cuda":
-            predicted["memory_gb"] = self.predict_bytes(task) / 1e9
-            predicted["first_step_s"] = COMPILE_S
+            predicted["memory_gb"] = (self.predict_bytes(task) - CUDA_OVERHEAD_BYTES) / 1e9  # torch does not count it
         return predicted
 
 

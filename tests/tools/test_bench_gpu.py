@@ -32,7 +32,7 @@ def test_neither_compilation_nor_waiting_nor_the_capture_is_timed(monkeypatch: p
     for step, _ in enumerate(steps, start=1):
         clock.seconds += 50 if step <= CAPTURE_STEP else 0.5
     (result,) = results
-    assert (result["first_step_s"], result["images_per_s"]) == (50, 16)
+    assert result["images_per_s"] == 16
 
 
 @pytest.mark.parametrize(
@@ -82,5 +82,7 @@ def test_the_benchmark_runs_on_a_cpu(tmp_path: Path) -> None:
 @pytest.mark.timeout(2400)
 def test_the_benchmark_runs_on_a_mock_gpu(mock_cuda: Path, tmp_path: Path) -> None:
     results = run_benchmark(tmp_path, describe_gpus(mock_cuda, count=1))
-    assert len(results) == len(PROGRAMS) + 1  # the harness's step also runs without its CUDA graph
+    assert len(results) == len(PROGRAMS) + 2  # two steps also run without their CUDA graph
+    replaying = [(result["task"], result["program"]) for result in results if result["cuda_graph"]]
+    assert replaying == [("step", HARNESS), ("step", "PyTorch, compiled"), ("run", HARNESS)]
     assert min(result["memory_gb"] for result in results) > 0
