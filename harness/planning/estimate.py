@@ -56,6 +56,7 @@ from harness.tracking.run_index import read_index
 MOST_CPU_HOURS = 500  # core-hours; more work runs on CPUs only on request
 NOTABLE_IDLE_HOURS = 1.0  # more threads are suggested only if they can save this much time
 NOTABLE_DISK_BYTES = 1e9  # disk usage below this is not announced
+NOTABLE_DECODING_HOURS = 1 / 60  # with less decoding, Pillow falls behind FFCV by only seconds
 
 
 @dataclass(frozen=True)
@@ -237,8 +238,9 @@ def warn_of_unreadable_records(runs: Sequence[NeededRun], site: Site) -> None:
 
 
 def warn_of_missing_ffcv(plan: Plan) -> None:
-    """Warn if the missing runs would decode JPEG files without FFCV, which every estimate assumes."""
-    if plan.decodes_jpegs and find_spec("ffcv") is None:
+    """Warn if FFCV is missing, although the estimate counts on it for a notable time. One for CPUs never does."""
+    decoding_hours = sum(run.cost.loader_hours for run in plan.missing)
+    if decoding_hours >= NOTABLE_DECODING_HOURS and find_spec("ffcv") is None:
         problem = "FFCV is not installed, so images will load more slowly than the estimate assumes"
         print_notice(f"{problem}; `make setup` installs it (docs/install.md)")
 

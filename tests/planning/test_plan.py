@@ -367,3 +367,13 @@ def test_large_photographs_cost_decoding_time_until_their_prepared_file_says_oth
 def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:
     assert read_network_costs().photographs
     assert plan_of(runs, "laptop").dataset_footprints() == []
+
+
+@pytest.mark.parametrize("machine", [[], ["--gpu", "a100"]], ids=["cpu", "gpu"])
+def test_a_small_pilot_does_not_ask_for_ffcv(
+    machine: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    monkeypatch.setattr("harness.planning.estimate.find_spec", {}.get)
+    assert main(["plan", "byol", "--data", "imagenette", "--set", "epochs=2", *machine]) == 0
+    assert "FFCV" not in capsys.readouterr().err
