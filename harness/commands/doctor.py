@@ -54,6 +54,6 @@ def _print_result(result: CheckResult) -> None:
 
 def check_job(_job: object, words: list[str], /, **arguments: Any) -> JobCommand:
     """Validate only the command line; the job itself reports all other problems."""
-    del arguments["json"]
+    del arguments["json"], arguments["dry_run"]
     read_progress(resolve_arguments(arguments))
     return JobCommand(words)

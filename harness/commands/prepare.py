@@ -95,7 +95,14 @@ def prepare(targets: Sequence[str], profile: str | None, download: str | None, *
 
 
 def check_job(
-    _job: object, words: list[str], /, targets: Sequence[str], profile: str | None, download: str | None, **options: Any
+    _job: object,
+    words: list[str],
+    /,
+    targets: Sequence[str],
+    profile: str | None,
+    download: str | None,
+    dry_run: bool,
+    **options: Any,
 ) -> JobCommand | None:
     """Validate the command and download the files now, because compute nodes often have no internet access."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
@@ -106,7 +113,7 @@ def check_job(
     datasets = _list_datasets(targets, profile, download, chosen)
     names = [prepare_command.name_dataset(dataset, chosen, site.data) for dataset in datasets]
     at_hand = names
-    if download is not None and not chosen.check:
+    if download is not None and not (chosen.check or dry_run):
         at_hand = DownloadCommand(names, download, site.data, print_line).fetch()
     to_do = [
         dataset
@@ -115,7 +122,7 @@ def check_job(
     ]
     if not to_do and at_hand != names:
         raise DataError("no job was submitted, because none of the missing datasets could be downloaded")
-    if to_do and not chosen.check:
+    if to_do and not (chosen.check or dry_run):
         check_data_writable(site.data)
     return JobCommand(words) if to_do else None
 

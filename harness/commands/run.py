@@ -51,7 +51,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--yes", action="store_true", help="skip the confirmation for --redo-changed")
     parser.add_argument("--frozen-config", type=Path, metavar="FOLDER", help="run the config that --submit has saved")
-    add_submit_arguments(parser, Submission(check_job, allows_array=True, plans_for_gpus=True))
+    add_submit_arguments(parser, Submission(check_job, allows_array=True, has_own_dry_run=True))
     parser.set_defaults(command=run, command_name=parser.prog.split()[-1], command_line="", uses_ray=True)
 
 

@@ -60,8 +60,11 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     ]
 
 
-def check_job(job: Job, words: list[str], /, **arguments: Any) -> JobCommand:
-    estimate = check_study(resolve_arguments(arguments, "files", print_line), print_line, **job.gpus)
+def check_job(job: Job, words: list[str], /, dry_run: bool, **arguments: Any) -> JobCommand:
+    if dry_run:  # unlike `check`, `plan` needs neither the data nor the cluster's folders
+        estimate = plan_study(resolve_arguments(arguments, "command", print_line), **job.gpus)
+    else:
+        estimate = check_study(resolve_arguments(arguments, "files", print_line), print_line, **job.gpus)
     print_line("the smoke test tries each type of run for a few steps; cost of the full runs:")
     print_cost(estimate)
     return JobCommand(words, needs_gpus=estimate.needs_gpus)

@@ -41,11 +41,12 @@ class Submission:
     """Describes how a command is submitted as a job.
 
     Attributes:
-        check: called with the job, the command line and the parsed arguments. It raises any errors that can be detected
-            before submission, prints the cost, and returns the job's command, or None if no work is left.
+        check: called with the job, the command line, and the parsed arguments with `dry_run`. It raises the errors that
+            can be found before submission, prints the cost, and returns the job's command, or None if no work is left.
         uses_gpus: False for a command that only uses the CPU cores of one node.
         allows_array: whether several jobs can share the work.
-        plans_for_gpus: whether a dry run without --submit takes `--gpus N`, as `plan` does.
+        has_own_dry_run: whether the command has `--dry-run` without `--submit` too, which takes `--gpus N` as `plan`
+            does. In any other command, `--dry-run` is one of the SLURM options.
         overrides: the SLURM options given on the command line.
 
     """
@@ -53,12 +54,12 @@ class Submission:
     check: Callable[..., JobCommand | None]
     uses_gpus: bool = True
     allows_array: bool = False
-    plans_for_gpus: bool = False
+    has_own_dry_run: bool = False
     overrides: Mapping[str, str] = field(default_factory=dict)
 
     def count_planned_gpus(self, arguments: Mapping[str, Any]) -> int:
         """Return N for `--dry-run --gpus N` without other SLURM options, which describes no job; otherwise 0."""
-        if not (self.plans_for_gpus and arguments["dry_run"] and self.overrides.keys() == {"gpus"}):
+        if not (self.has_own_dry_run and arguments["dry_run"] and self.overrides.keys() == {"gpus"}):
             return 0
         count = self.overrides["gpus"]
         return int(count) if count.isdecimal() else 0
@@ -79,13 +80,13 @@ class Submission:
             raise ConfigError(f"--{next(iter(overrides))} only applies to SLURM jobs", remedy)
         if "jobs" in overrides and not self.allows_array:
             raise ConfigError("--jobs: this command cannot be divided among jobs", "leave it out")
-        is_dry_run = arguments.get("dry_run")
+        is_dry_run = arguments["dry_run"] if self.has_own_dry_run else overrides.pop("dry-run", None) is not None
         if not is_dry_run:
             require_login_node()
         job = prepare_job(read_site(), overrides, self.uses_gpus)
 
         os.environ[SITE_VARIABLES["ray_address"]] = "auto"  # as in the job, so that nothing is planned for this host
-        checked = self.check(job, command, **arguments)
+        checked = self.check(job, command, **{**arguments, "dry_run": is_dry_run})
         if checked is None:
             print_line("nothing is left to do, so no job was submitted")
             return 0
@@ -129,6 +130,8 @@ def add_submit_arguments(parser: ArgumentParser, submission: Submission) -> None
     group = parser.add_argument_group("SLURM options (defaults: `sbatch` in the site file; see docs/cluster.md)")
     add = partial(group.add_argument, action=_SetJobOption, const=submission, default=SUPPRESS)
     add("--submit", nargs=0, help="validate the command and submit it as a job")
+    if not submission.has_own_dry_run:
+        add("--dry-run", nargs=0, help="with --submit: only print the sbatch command")
     add("--jobs", type=positive_int, metavar="N", help="for `run`: submit an array of N jobs, which share the runs")
     for name, (metavar, meaning) in JOB_OPTIONS.items():
         add(f"--{name}", metavar=metavar, help=meaning)

@@ -172,6 +172,33 @@ def test_a_dry_run_needs_neither_slurm_nor_data(
     assert not list(Path("home").glob("jobs/*"))
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "prepare cifar10 --download",
+        "doctor 5b --profile imagenet",
+        "smoke-test 5b --profile imagenet --gpus-per-node=8",
+    ],
+)
+def test_every_command_that_submits_has_a_dry_run(
+    command: str, sbatch_log: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    download = Mock()
+    monkeypatch.setattr("harness.data.preparation.download.DownloadCommand", download)
+    words = command.split()
+    assert main([*words, "--submit", "--dry-run"]) == 0
+    printed = capsys.readouterr().out.splitlines()[-1].split()
+    assert {"sbatch", "--account=lab", *words} < set(printed)
+    assert "--dry-run" not in printed
+    assert (sbatch_log.exists(), download.called) == (False, False)
+
+
+def test_a_dry_run_of_prepare_is_refused_without_submit(sbatch_log: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["prepare", "digits", "--dry-run"]) == 2
+    assert mentions(capsys.readouterr().err, "--dry-run", "--submit")
+    assert not list(sbatch_log.parents[1].rglob("manifest.json"))
+
+
 @pytest.mark.usefixtures("sbatch_log")
 @pytest.mark.parametrize(("option", "hours"), [("--qos=long", "82 to 160"), ("--cpus-per-task=48", "20 to 41")])
 def test_the_estimate_counts_the_cores_of_the_job(option: str, hours: str, capsys: pytest.CaptureFixture[str]) -> None:
