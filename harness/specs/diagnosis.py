@@ -14,6 +14,7 @@ COLLAPSED_BELOW_RANK = 1.5
 LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
 NEAR_COLLAPSE = 2  # warn if the output std or the effective rank is below this multiple of its collapse threshold
 DEGRADED_POINTS = 5.0  # a run has degraded if its kNN accuracy has lost this much, or half of its initial value
+NOISE_ERRORS = 2  # a fall in kNN accuracy of fewer standard errors is sampling noise
 
 LearningState = Literal["starting", "learning", "degraded", "collapsed", "diverged"]
 
@@ -26,6 +27,7 @@ class Diagnosis:
         knn: the kNN accuracy in percent.
         initial_knn: the kNN accuracy before the first step, if it was measured.
         highest_spread: the highest output std so far.
+        knn_images: the number of validation images on which kNN is measured.
 
     """
 
@@ -35,6 +37,7 @@ class Diagnosis:
     knn: float | None = None
     initial_knn: float | None = None
     highest_spread: float | None = None
+    knn_images: float | None = None
 
     @property
     def verdict(self) -> str:
@@ -57,15 +60,22 @@ class Diagnosis:
         """Return the diagnosis of a run that is past its start."""
         if has_collapsed:
             return replace(self, state="collapsed")
-        knn, initial = self.knn, self.initial_knn
-        has_degraded = knn is not None and initial and initial - knn >= min(DEGRADED_POINTS, initial / 2)
+        has_degraded = self.initial_knn and self._lost_knn >= min(DEGRADED_POINTS, self.initial_knn / 2)
         return replace(self, state="degraded" if has_degraded else "learning")
 
+    @property
+    def _lost_knn(self) -> float:
+        """Return how far the kNN accuracy has fallen, or 0 if sampling noise can explain the fall."""
+        if self.knn is None or self.initial_knn is None:
+            return 0.0
+        variance = sum(accuracy * (100 - accuracy) for accuracy in (self.initial_knn, self.knn))
+        lost = self.initial_knn - self.knn
+        is_noise = lost <= 0 or lost * lost * (self.knn_images or math.inf) < NOISE_ERRORS**2 * variance
+        return 0.0 if is_noise else lost
+
     def _describe_doubts(self) -> Iterator[str]:
-        if self.knn is not None and self.initial_knn is not None:
-            lost = round(self.initial_knn - self.knn, 1)
-            if lost > 0:
-                yield f"kNN is {lost:.1f} below its initial value"
+        if lost := round(self._lost_knn, 1):
+            yield f"kNN is {lost:.1f} below its initial value"
         yield from self._describe_signs_of_collapse()
 
     def _describe_signs_of_collapse(self) -> Iterator[str]:
@@ -115,7 +125,8 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
     # the report before the first step is the only one without a loss
     initial_knn = reports[0].get("pretrain.knn_valid") if reports and "pretrain.loss" not in reports[0] else None
     highest = max(spreads, default=None)
-    starting = Diagnosis("starting", _last(spreads), _last(ranks), _last(accuracies), initial_knn, highest)
+    images = _last(list_values(reports[:1], "knn_images"))
+    starting = Diagnosis("starting", _last(spreads), _last(ranks), _last(accuracies), initial_knn, highest, images)
     if run_state == "diverged":
         return replace(starting, state="diverged")
     if not losses:

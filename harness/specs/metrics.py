@@ -110,6 +110,7 @@ PRETRAINING_METRICS = (
     Metric(REPRESENTATION_UNIFORMITY, "Uniform", "1", 3, higher_is_better=False, number_format="z.2f"),
     Metric("pretrain.uniform", "Uniform (projections)", "1", 3, higher_is_better=False),
     Metric("pretrain.knn_valid", "kNN accuracy (%)", "percent", 1),
+    Metric("pretrain.knn_images", "kNN validation images", "count", 0, is_ranked=False),
     Metric("pretrain.train_top1", "Training top-1", "percent", 1),
     Metric("pretrain.representation_norm", "Representation norm", "1", 3, is_ranked=False),
     Metric("pretrain.projection_norm", "Projection norm", "1", 3, is_ranked=False),

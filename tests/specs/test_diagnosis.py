@@ -74,3 +74,21 @@ def test_the_learning_verdict_lists_warning_signs(
     assert (diagnosis.state, diagnosis.verdict == Diagnosis(state).verdict) == (state, warning is None)
     assert re.findall(r"\d+\.\d+", diagnosis.verdict) == (warning or [])
     assert diagnosis.verdict in diagnosis.describe()
+
+
+@pytest.mark.parametrize(
+    ("images", "initial", "final", "verdict"),
+    [
+        (60, 14, 11, "learning"),
+        (60, 4, 1, "learning"),
+        (60, 30, 12, "degraded"),
+        (6000, 1400, 1100, "degraded"),
+        (6000, 1400, 1370, "learning"),
+        (6000, 1400, 1250, "learning, but"),
+    ],
+)
+def test_a_fall_within_sampling_noise_is_no_warning(images: int, initial: int, final: int, verdict: str) -> None:
+    """`initial` and `final` count the images that are classified correctly."""
+    start = {"pretrain.knn_valid": 100 * initial / images, "pretrain.knn_images": images}
+    diagnosis = diagnose_pretraining([start, *vary("knn_valid", 100 * final / images)], "done")
+    assert (diagnosis.state, diagnosis.is_warning) == (verdict.partition(",")[0], verdict != "learning")

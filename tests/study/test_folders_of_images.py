@@ -20,6 +20,7 @@ from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, find_labelled_datasets
 from harness.planning.plan import Plan
 from harness.planning.site import Site
+from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import MetricLog, RunsFolder, write_spec
@@ -125,6 +126,7 @@ def test_knn_monitors_pretraining_on_unlabelled_data(tmp_path: Path, monkeypatch
     record = execute_run(key, context)
     points = MetricLog(watched.attempt_folder(key) / "spool.jsonl").read()
     assert [point.step for point in points if "pretrain.knn_valid" in point.metrics] == [0, 2, 4]
+    assert points[0].metrics["pretrain.knn_images"] == dataset_facts(labelled, site.data).valid_images
     assert {split for name, split in splits if name == labelled} == {"train", "valid"}
 
     (site.data / labelled / "train.beton").unlink()
