@@ -22,7 +22,11 @@ def write_caption(table: Table) -> str:
 
 
 def describe_table(table: Table) -> str:
-    """Return the table's subject, followed by the setup that produced our numbers."""
+    """Return the table's subject, the setup that produced our numbers, and how the rows differ."""
+    return f"{_describe_setup(table)} {table.layout.differences}".rstrip()
+
+
+def _describe_setup(table: Table) -> str:
     subject = table.layout.caption.removesuffix(".")
     facts = "; ".join(filter(None, (*list_conditions(table), _describe_seeds(table))))
     planned = [number for number in table.numbers.values() if number.seeds_required]

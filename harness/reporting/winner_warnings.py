@@ -1,11 +1,15 @@
-"""Find the results that make a table of winners unfit for a paper."""
+"""Find the results that make a table of winners unfit for a paper.
 
-from collections.abc import Sequence
+The warnings do not say which way to change a setting. Only the trials can tell, and `describe_edges` reads them.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import METHOD_COLUMN
-from harness.reporting.statistics import CellNumber
+from harness.reporting.statistics import CellNumber, Place
 from harness.reporting.table import Table
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 from harness.specs.kinds import get_metric
@@ -14,6 +18,7 @@ from harness.tracking.results import Results
 BELOW_UNTRAINED = "Scored below the untrained encoder"
 DEGRADED = "Degraded during pretraining, in which the kNN accuracy fell"
 NEAR_COLLAPSE = "Collapsed or close to collapse, by the effective rank or the output std of the projections"
+ADVICE = "Check the learning curves before you publish."
 
 
 def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) -> list[str]:
@@ -22,10 +27,7 @@ def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) 
     untrained = [cell for cell in table_spec.cells if cell.is_untrained_baseline]
     names = {cell.id: _name_winner(cell, table_spec) for cell in winners}
 
-    lines = []
-    if below := [names[cell.id] for cell in winners if _is_below(cell, untrained, table)]:
-        lines.append(f"{BELOW_UNTRAINED}: {'; '.join(below)}. Train longer, or try other values, before you publish.")
-
+    below = [names[cell.id] for cell in winners if _is_below(cell, untrained, table)]
     degraded = []
     collapsing = []
     for cell in winners:
@@ -36,11 +38,22 @@ def list_winner_warnings(table: Table, table_spec: TableSpec, results: Results) 
             degraded.append(f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)")
         if count := sum(diagnosis.is_near_collapse for diagnosis in diagnoses):
             collapsing.append(f"{names[cell.id]} ({count} of {len(cell.seeds)} seeds)")
-    if degraded:
-        lines.append(f"{DEGRADED}: {'; '.join(degraded)}. Try lower learning rates before you publish.")
-    if collapsing:
-        lines.append(f"{NEAR_COLLAPSE}: {'; '.join(collapsing)}. Check the learning curves before you publish.")
-    return lines
+    problems = {BELOW_UNTRAINED: below, DEGRADED: degraded, NEAR_COLLAPSE: collapsing}
+    return [f"{problem}: {'; '.join(rows)}. {ADVICE}" for problem, rows in problems.items() if rows]
+
+
+def mark_degraded(
+    numbers: Mapping[Place, CellNumber], table_spec: TableSpec, results: Results
+) -> dict[Place, CellNumber]:
+    """Return the numbers, each with a mark that counts the seeds whose pretraining has degraded."""
+    counts = {}
+    for cell in table_spec.trained_cells:
+        counts[cell.id] = sum(diagnosis.state == "degraded" for diagnosis in _diagnose_seeds(cell, results))
+    marked = dict(numbers)
+    for place, number in numbers.items():
+        if count := min(counts.get(number.cell_id, 0), number.seeds):  # a seed may not have been evaluated yet
+            marked[place] = replace(number, marks={**number.marks, "degraded": count})
+    return marked
 
 
 def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:

@@ -57,6 +57,10 @@ class BestTrials:
         if experiment.search:  # the seeds of the trials would flatter the winners
             first = max(seeds) + 1
             seeds = tuple(range(first, first + experiment.search.seeds))
+        # the notes must name the methods as the final table does
+        labels = _without_empty(experiment.display.labels | experiment.display.best.get("labels", {}))
+        trials = replace(self.trials, experiment=self.trials.experiment.with_display(labels=labels)).relabel()
+        tuning = describe_search(experiment.search, trials) if experiment.search else describe_grid(trials)
         final = replace(
             experiment,
             name=experiment.name + FINAL_SUFFIX,
@@ -65,18 +69,14 @@ class BestTrials:
             paired={},
             row_combinations=self.row_combinations,
             seeds=seeds,
-            display=self._derive_display(),
+            display=self._derive_display(trials),
         )
-        return _apply_own_options(final, experiment.display.best)
+        return _apply_own_options(final.with_origin(tuning=tuning), experiment.display.best)
 
-    def _derive_display(self) -> Display:
+    def _derive_display(self, trials: TableSpec) -> Display:
         """Return the display of the trials, adapted to a table with one cell in each row."""
         display = self.experiment.display
-        search = self.experiment.search
         baseline = find_baseline_cell(self.trials)
-        # the legend and the notes must name the methods as the final table does
-        labels = _without_empty(display.labels | display.best.get("labels", {}))
-        trials = replace(self.trials, experiment=self.trials.experiment.with_display(labels=labels)).relabel()
         shown = self._list_shown_names()
         return replace(
             display,
@@ -84,7 +84,6 @@ class BestTrials:
             baseline=baseline.row if baseline else display.baseline,
             caption="",
             matrix=False,
-            legend=(*display.legend, describe_search(search, trials) if search else describe_grid(trials)),
             notes=(*display.notes, *describe_edges(trials, self.winners)),
             labels={name: text for name, text in display.labels.items() if name in shown},
             best={},

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from harness.config.expansion.descriptions import describe_tuning
+from harness.config.expansion.descriptions import describe_tuning, name_some_rows
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import lower_heading, title_settings
 from harness.config.find_files import short_name
@@ -13,8 +13,7 @@ from harness.core.text import join_words, pluralize
 
 def describe_search(search: SearchConfig, trials: TableSpec) -> str:
     """Describe the number of distinct trials per method, the search ranges, and how the best trials were selected."""
-    titles = title_settings(trials.experiment, search.over)
-    ranges = _describe_ranges(parse_search_space(search.over), titles)
+    ranges = _describe_ranges(parse_search_space(search.over), trials)
     choice = f"the best trial on the validation split was {'repeated with new seeds' if _trains(trials) else 'tested'}"
     if search.stop_early:
         choice = f"poor trials could be stopped early, and {choice}"
@@ -28,7 +27,7 @@ def describe_grid(sweep: TableSpec) -> str:
         cells = [cell for cell in sweep.cells if setting in cell.declared.combination]
         if cells:
             tried[setting] = list(dict.fromkeys(cell.labels.columns[setting] for cell in cells))
-    ranges = _describe_ranges(tried, title_settings(sweep.experiment, sweep.experiment.varied))
+    ranges = _describe_ranges(tried, sweep)
     pairs = " (some only in fixed combinations)" if sweep.experiment.paired else ""
     counts = describe_tuning(sweep, "configuration")
     return f"Selected on the validation split from {counts}: {'; '.join(ranges)}{pairs}."
@@ -39,10 +38,15 @@ def _trains(table_spec: TableSpec) -> bool:
     return not any(cell.declared.imported for cell in table_spec.all_cells if cell.declared.trial)
 
 
-def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mapping[str, str]) -> list[str]:
+def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], trials: TableSpec) -> list[str]:
+    """Describe the values of each setting, and name the methods that have it if others do not."""
+    titles = title_settings(trials.experiment, trials.experiment.varied)
+    tuned = [cell for cell in trials.cells if cell.declared.trial]
     texts = []
     for setting, options in space.items():
         title = lower_heading(titles[setting])
+        if rows := name_some_rows([cell for cell in tuned if setting in cell.declared.combination], tuned):
+            title += f" of {rows}"
         if isinstance(options, list):
             texts.append(f"{title} among {join_words(map(short_name, options))}")
             continue

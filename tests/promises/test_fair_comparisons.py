@@ -106,7 +106,7 @@ def test_the_final_table_counts_the_configurations_of_each_method(write_record: 
     for ending in ("md", "tex"):
         assert read_counts(Path(f"home/experiments/mine/mine.best.{ending}").read_text()) == {"BYOL": 4, "SimCLR": 2}
     relabelled = harness.Study("mine.best", labels={"simclr": "Theirs"}).report().tables["mine.best"]
-    assert read_counts(" ".join(relabelled.layout.legend)) == {"BYOL": 4, "Theirs": 2}
+    assert read_counts(relabelled.layout.tuning) == {"BYOL": 4, "Theirs": 2}
 
 
 @pytest.mark.slow

@@ -258,7 +258,7 @@ def test_the_name_of_a_method_stands_for_its_winner(capsys: Capture) -> None:
     assert set(harness.results("study", baseline="best")["baseline"].dropna()) == {best}
 
     assert not describe_edges(table_spec, winners), "one of two values is always at an edge"
-    assert "predictor" in said.rpartition("|")[2], "SimCLR has none"
+    assert "predictor" in said.rpartition("**Sweep")[2], "SimCLR has none"
 
 
 @pytest.mark.slow

@@ -99,7 +99,7 @@ def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
 
 def count_trials(name: str) -> dict[str, str]:
     """Return the number of trials that the legend of an experiment states for each method."""
-    line = recall_experiment(name, "laptop").display.legend[0]
+    line = recall_experiment(name, "laptop").origin.tuning
     whole_numbers = re.findall(r"(?<![\d.])\d+(?!\.?\d| - )", line)  # but not the 1 of `1 - tau`
     return dict(zip(re.findall("BYOL|SimCLR", line), whole_numbers, strict=True))
 
@@ -128,7 +128,7 @@ def test_each_method_has_its_own_winner(
     seeds = sorted(run.seed for run in later if run.spec.is_pretraining)
     assert seeds == [1, 1, 2, 2], "two winners, with two seeds each"
     assert count_trials("a.best") == {"BYOL": "3", "SimCLR": "3"}, "20 were allowed, but there are only three values"
-    legend = recall_experiment("a.best", "laptop").display.legend[0]
+    legend = recall_experiment("a.best", "laptop").origin.tuning
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))

@@ -8,6 +8,7 @@ import pytest
 
 from harness.cli import main
 from harness.planning.site import read_site
+from harness.reporting.figures.sweeps import draw_sweep_figure
 from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED, NEAR_COLLAPSE
 from harness.study.study import Study
 from harness.tracking.records import Record
@@ -29,9 +30,9 @@ def finish_sweep(write_record: Write, byol: float, simclr: float, untrained: flo
     finish(write_record, "mine", scores)
 
 
-def let_degrade(cell_id: str, seed: int) -> None:
+def let_degrade(cell_id: str, seed: int, images: int = 1000) -> None:
     log = read_site().store.metric_log(expand_named("mine").find_cell(cell_id).seeds[seed].encoder_key)
-    log.append(0, {"pretrain.knn_valid": 30.0})
+    log.append(0, {"pretrain.knn_valid": 30.0, "pretrain.knn_images": images})
     log.append(9, {"pretrain.knn_valid": 20.0, "pretrain.loss": 1.0})
 
 
@@ -39,7 +40,9 @@ def find_lines(start: str, text: str) -> list[str]:
     return [line for line in text.splitlines() if start in line]
 
 
-def test_a_winner_below_the_untrained_encoder_or_degraded_is_named_but_not_in_latex(write_record: Write) -> None:
+def test_a_winner_below_the_untrained_encoder_or_degraded_is_named_but_the_advice_is_not_typeset(
+    write_record: Write,
+) -> None:
     declare([*SWEEP, "--seeds", "2"])
     finish_sweep(write_record, byol=40, simclr=60, untrained=50)
     let_degrade("simclr-base_lr0.2", seed=1)
@@ -88,14 +91,50 @@ def test_bold_needs_two_seeds(write_record: Write, seeds: int, bold: list[str]) 
     assert ("Bold" in (FOLDER / "mine.best.tex").read_text()) == bool(bold)
 
 
-def test_a_table_of_winners_leaves_the_setup_to_its_notes_file(write_record: Write) -> None:
-    declare([*SWEEP, "--grid", "tau=0.9,0.99", "--seeds", "3", "--baseline", "simclr"])
+@pytest.mark.parametrize(("images", "is_degraded"), [(1000, True), (60, False)])
+def test_a_degraded_row_is_marked_unless_its_fall_is_noise(write_record: Write, images: int, is_degraded: bool) -> None:
+    declare([*SWEEP, "--seeds", "2"])
     finish_sweep(write_record, byol=55, simclr=60, untrained=50)
-    tables = Study("mine").report().tables
-    setup = [line for line in tables["mine"].layout.legend if "projector" in line]
-    assert setup
-    assert set(setup) <= set(tables["mine.best"].layout.notes) - set(tables["mine.best"].layout.legend)
-    assert (FOLDER / "mine.best.tex").read_text().count(r"\item") <= 3
+    let_degrade("simclr-base_lr0.2", seed=1, images=images)
+    assert bool(Study("mine").report().warnings) == is_degraded
+    for name, sign in (("mine.md", "§"), ("mine.best.md", "§"), ("mine.best.tex", r"\S{}")):
+        marked = find_lines(f"{sign} 1/2", (FOLDER / name).read_text())
+        assert ["SimCLR" in row for row in marked] == [True] * is_degraded, name
+
+
+def test_only_the_trials_say_which_way_to_change_a_setting(write_record: Write) -> None:
+    declare(["sweep", "byol", "simclr", "--grid", "lr=0.8,0.4,0.2", "--name", "mine"])
+    finish_sweep(write_record, byol=40, simclr=45, untrained=50)
+    let_degrade("byol-base_lr0.8", seed=0)
+    warnings = Study("mine").report().warnings
+    assert any(mentions(warning, "BYOL", "largest") for warning in warnings)
+    assert any(mentions(warning, "BYOL", DEGRADED) for warning in warnings)
+    assert not re.search("lower|smaller|longer", " ".join(warnings))
+
+
+def test_a_table_of_winners_states_how_its_rows_differ_in_few_notes(write_record: Write) -> None:
+    options = ["--grid", "tau=0.9,0.99", "--grid", "weight_decay=1e-05,1e-06", "--seeds", "3", "--baseline", "simclr"]
+    declare([*SWEEP, *options])
+    finish_sweep(write_record, byol=75, simclr=80, untrained=50)
+    let_degrade(expand_named("mine").swept_rows["byol"][0].id, seed=0)
+    figure = draw_sweep_figure(Study("mine").report().tables["mine.best"])
+    assert figure
+    assert "projector" in figure.caption
+    for name in ("mine.best.md", "mine.best.tex"):
+        assert "projector" in (FOLDER / name).read_text(), name
+    assert (FOLDER / "mine.best.tex").read_text().count(r"\item") == 2, "the symbols, and the tuning"
+
+
+def test_a_table_of_winners_credits_each_method_with_only_its_own_settings(write_record: Write) -> None:
+    declare([*SWEEP, "--grid", "tau=0.9,0.99", "--set", "temperature=0.3"])
+    finish_sweep(write_record, byol=55, simclr=60, untrained=50)
+    layout = Study("mine").report().tables["mine.best"].layout
+    topic, _, setup = layout.caption.partition(" (")
+    assert [("BYOL" in part, "τ" in part) for part in topic.split(";")] == [(True, True), (False, False)]
+    (temperature,) = [part for part in setup.split(",") if "temperature" in part]
+    assert ("SimCLR" in temperature, "BYOL" in temperature) == (True, False)
+    (decay,) = [part for part in re.split("[:;]", layout.tuning) if "τ" in part]
+    assert ("SimCLR" in decay, "BYOL" in decay) == (False, True)
 
 
 def test_a_comparison_without_a_grid_is_checked_too(write_record: Write) -> None:

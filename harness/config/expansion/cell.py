@@ -1,6 +1,6 @@
 """Define a cell: one configuration of a table, with the runs of each of its seeds."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -94,6 +94,11 @@ class Cell:
         used = [spec.data for spec in (self.pretraining, self.evaluation) if spec]
         has_other_data = any(describe_copy_difference(data.dataset, data.split_id) for data in used)
         return not (self.deviations.from_paper or has_other_data)
+
+    def applies(self, setting: str, varied: Collection[str]) -> bool:
+        """Return whether the experiment's value of a setting affects this cell. It sweeps the `varied` settings."""
+        is_dropped = setting in varied and setting not in self.declared.combination
+        return not is_dropped and setting not in self.effects.unapplied
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,7 @@ def describe_training(pretrainings: Sequence[PretrainSpec], evaluated: Sequence[
     description = f"{span} on {' and '.join(map(title_dataset, datasets))}"
     evaluated_on = dict.fromkeys(cell.dataset for cell in evaluated)
     if evaluated_on.keys() - datasets.keys():
-        description += f", evaluated on {_abbreviate(map(title_dataset, evaluated_on))}"
+        description += f", evaluated on {abbreviate(map(title_dataset, evaluated_on))}"
     return description
 
 
@@ -90,7 +90,7 @@ def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool =
     for setting in dict.fromkeys(name for cell in cells for name in cell.effects.unapplied):
         if setting.startswith(EVALUATION_PREFIX):  # it is meant for another column
             continue
-        applying_rows = {cell.row for cell in cells if setting not in cell.effects.unapplied}
+        applying_rows = {cell.row for cell in cells if cell.applies(setting, experiment.varied)}
         names = []
         for cell in cells:
             if cell.row not in applying_rows:
@@ -100,6 +100,13 @@ def describe_unapplied_settings(table_spec: TableSpec, *, in_users_words: bool =
                 names.append(name or cell.id)
         word = experiment.spell(setting) if in_users_words else title_settings(experiment, [setting])[setting]
         yield escape_controls(f"{word} does not apply to {join_words(dict.fromkeys(names))}.")
+
+
+def name_some_rows(cells: Sequence[Cell], among: Sequence[Cell]) -> str:
+    """Return the names of these cells' rows, or an empty string if the cells of `among` have no other row."""
+    if {cell.row for cell in cells} == {cell.row for cell in among}:
+        return ""
+    return join_words(dict.fromkeys(cell.labels.row for cell in cells))
 
 
 def describe_tuning(table_spec: TableSpec, noun: str) -> str:
@@ -127,7 +134,7 @@ def describe_partial_batches(table_spec: TableSpec) -> Iterator[str]:
             rows[spec.bn_batch_size].append(cell.labels.row)
     for part, sizes in batch_sizes.items():
         sharing = f"Only {part} images (bn_batch_size) share batch statistics and negatives"
-        yield f"{sharing}, in batches of {join_words(sorted(sizes))}: {_abbreviate(dict.fromkeys(rows[part]))}."
+        yield f"{sharing}, in batches of {join_words(sorted(sizes))}: {abbreviate(dict.fromkeys(rows[part]))}."
 
 
 def describe_size_differences(table_spec: TableSpec) -> Iterator[str]:
@@ -140,7 +147,7 @@ def describe_size_differences(table_spec: TableSpec) -> Iterator[str]:
     for difference, names in names_by_difference.items():
         distinct = dict.fromkeys(names)
         is_every = len(names) == len(pretrained) and len(distinct) > 2
-        yield f"{difference}: {'every pretrained encoder' if is_every else _abbreviate(distinct)}."
+        yield f"{difference}: {'every pretrained encoder' if is_every else abbreviate(distinct)}."
     yield from _describe_untrained_sizes(table_spec)
 
 
@@ -193,6 +200,6 @@ def describe_untrained_network(table_spec: TableSpec) -> list[str]:
     return [f"The untrained encoder is {encoder} with width {width}."]
 
 
-def _abbreviate(names: Iterable[str]) -> str:
+def abbreviate(names: Iterable[str]) -> str:
     first, *others = names
     return " and ".join([first, *others]) if len(others) < 2 else f"{first} and {len(others)} more"

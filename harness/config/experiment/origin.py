@@ -33,6 +33,7 @@ class Origin:
         imports: the encoders that the user's recipes name, once they have been imported.
         words: what the user has called each setting, such as `tau` for `objective.tau_base`.
         digest: the result of `hash_experiment` when the experiment was loaded or resolved.
+        tuning: for a table NAME.best, a sentence on how its values were selected.
 
     """
 
@@ -43,6 +44,7 @@ class Origin:
     imports: Imports = field(default_factory=dict)
     words: dict[str, str] = field(default_factory=dict)
     digest: str = ""
+    tuning: str = ""
 
     @property
     def was_saved(self) -> bool:

@@ -108,7 +108,7 @@ def _describe_figure(table: Table, sweep: SweepFigure, picture: Figure, scored: 
     if shapes := " and ".join(compress(("error bars", "bands around horizontal lines"), (has_bars, has_bands))):
         shows_std = any(number.shows_std for number in table.expected_numbers)
         description += f" {shapes.capitalize()} show {describe_error_bars(shows_std)}."
-    return description
+    return f"{description} {table.layout.differences}".rstrip()
 
 
 def _describe_slices(sweep: SweepFigure, cells: pd.DataFrame) -> str:

@@ -50,11 +50,11 @@ def render_latex(table: Table) -> str:
     """Return a table as a float with caption, label and legend. A wide table spans both columns of a paper."""
     layout = table.layout
     labels, numbers = list_columns(table)
-    notes = [*legend_lines(table), *cite_sources(layout)]
     if layout.tuned_columns and not layout.wide and _estimate_width(labels, numbers) > COLUMN_WIDTH:
         kept = {name: title for name, title in layout.columns.items() if name not in layout.tuned_columns}
         labels, numbers = list_columns(replace(table, layout=replace(layout, columns=kept)))
-        notes = [_describe_tuned_values(table), *notes]
+        table = replace(table, layout=replace(layout, tuning=f"{layout.tuning} {_describe_tuned_values(table)}"))
+    notes = [*legend_lines(table), *cite_sources(layout)]
     environment = "table*" if layout.wide or _estimate_width(labels, numbers) > COLUMN_WIDTH else "table"
     label = f"tab:{layout.table}-ours" if table.in_papers_shape else f"tab:{layout.table}"
 
@@ -86,7 +86,7 @@ def render_latex(table: Table) -> str:
 
 
 def _describe_tuned_values(table: Table) -> str:
-    """Return one note with the selected hyperparameters of each method in a table of winners."""
+    """Return a sentence with the selected hyperparameters of each method in a table of winners."""
     layout = table.layout
     parts = []
     for row in table.rows:
@@ -353,7 +353,7 @@ def escape_latex(text: str) -> str:
 
 
 def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
-    """Undo the escaping of every string that the user wrote as raw LaTeX."""
+    """Undo the escaping of every string that is meant as LaTeX."""
     if not raw_texts:
         return latex
     # a bare % would turn the rest of the line, with its closing brace, into a comment

@@ -15,6 +15,7 @@ from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
 MEANINGS = {
     "collapsed": "The projections collapsed",
     "diverged": "Diverged (counted as chance level for accuracies, and excluded from other means)",
+    "degraded": "The kNN accuracy fell during pretraining",
     "not_finite": "NaN or infinite (counted as a failed seed)",
     "trivial": "No better than a prediction that ignores the image",
     "grid_edge": "The best evaluation hyperparameter is the smallest or largest value tried",

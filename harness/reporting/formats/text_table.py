@@ -26,8 +26,12 @@ from harness.specs.kinds import get_metric
 from harness.specs.metrics import is_test_metric
 
 MISSING_TEXT = "--"
-SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the details
-SIGN_MEANINGS = {"collapsed": "the projections collapsed", "diverged": "diverged"}
+SIGNS = {"collapsed": "†", "diverged": "‡", "degraded": "§"}  # all other marks are only in the notes and in the details
+SIGN_MEANINGS = {
+    "collapsed": "the projections collapsed",
+    "diverged": "diverged",
+    "degraded": "kNN accuracy fell during pretraining",
+}
 DIFFERENT_SIGN = "≠"
 QUOTED_SIGN = "*"
 # the sign of the exponent is required, because a run key or a commit may look like 12e45
@@ -422,14 +426,15 @@ def legend_lines(table: Table) -> list[str]:
     """Return one line for each symbol in the table, plus the layout's legend."""
     layout = table.layout
     lines = [describe_table(table)] if layout.custom_caption else []  # a custom caption may omit the setup
-    lines += [*_name_metrics(table), *_explain_signs(table), *_explain_bold(table), *_explain_differences(table)]
+    key = [*_name_metrics(table), *_explain_signs(table), *_explain_bold(table), *_explain_differences(table)]
+    lines += [" ".join(key)] if key and layout.tuning else key  # a table of winners goes into a paper as it is
     for metric in filter(layout.is_diagnostic, layout.metrics):
         scale = f"1 is healthy, < {COLLAPSED_BELOW_SPREAD} collapsed"
         lines.append(f"{layout.metric_title(metric)}: normalised standard deviation of the projections ({scale}).")
     if layout.has_paper:  # the caption of a sweep says that its encoders are imported
         names = table.name_imported_encoders()
         lines += [f"{name}: an imported encoder, not trained here." for name in names]
-    lines += layout.legend
+    lines += filter(None, (layout.tuning, *layout.legend))
     if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
         lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
     if table.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):

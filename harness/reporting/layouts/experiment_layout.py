@@ -20,6 +20,7 @@ from harness.config.saving import list_own_texts
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
 from harness.reporting.layouts.added_metrics import add_metrics
+from harness.reporting.layouts.differences import describe_differences
 from harness.reporting.layouts.published_numbers import read_published
 from harness.reporting.layouts.sweep_layout import derive_layout, find_matrix_axis, list_axes
 from harness.reporting.layouts.table_layout import (
@@ -32,10 +33,6 @@ from harness.reporting.winners import (
     require_validation_scores,
 )
 from harness.specs.metric_names import read_metric_name, shown_name
-from harness.specs.run_key import flatten_settings, to_json_value
-
-# every method has its own objective, and the other two settings only identify a run
-_EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
 def build_layout(table_spec: TableSpec) -> TableLayout:
@@ -58,27 +55,26 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         if numbers := read_published(experiment, cell):
             published[cell.id] = numbers
     sources = [layout.source, experiment.display.source] if published else [layout.source]
-    differences = tuple(_describe_method_differences(table_spec))
-    in_legend, in_notes = ((), differences) if experiment.is_final_table else (differences, ())
     return replace(
         layout,
         table=experiment.id,
         name=experiment.name,
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
         metric_titles=layout.metric_titles | {metric: titles[metric] for metric in metrics if metric in titles},
+        differences=describe_differences(table_spec),
         custom_caption=experiment.display.caption,
         raw_latex=_list_raw_latex(experiment),
+        tuning=experiment.origin.tuning,
         wide=experiment.display.wide,
         paper=layout.paper | published,
         source="; ".join(filter(None, sources)),
         legend=(
             *layout.legend,
-            *in_legend,
             *_describe_varied_probes(table_spec),
             *_describe_snapshots(table_spec),
             *experiment.display.legend,
         ),
-        notes=(*layout.notes, *in_notes, *experiment.display.notes),
+        notes=(*layout.notes, *experiment.display.notes),
     )
 
 
@@ -114,27 +110,6 @@ def _list_labelled_names(layout: TableLayout, table_spec: TableSpec) -> list[str
     names += [short_name(name) for name in (*experiment.methods, *experiment.encoders, *experiment.evaluations)]
     names.append(UNTRAINED_CELL)
     return list(dict.fromkeys(names))
-
-
-def _describe_method_differences(table_spec: TableSpec) -> Iterator[str]:
-    """Yield a line with the settings, besides objective and grid, in which compared methods differ."""
-    experiment = table_spec.experiment
-    if experiment.cells:  # explicitly listed cells already show what they change
-        return
-    settings_by_row = {}
-    for cell in table_spec.trained_cells:
-        if cell.row not in settings_by_row:
-            settings_by_row[cell.row] = dict(flatten_settings(to_json_value(cell.pretraining)))
-
-    differing = set()
-    for name in set().union(*settings_by_row.values()):
-        if name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied:
-            continue
-        values = {repr(settings.get(name)) for settings in settings_by_row.values()}
-        if len(values) > 1:
-            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
-    if differing:
-        yield f"The methods also differ in {join_titles(experiment, sorted(differing))}."
 
 
 def _describe_varied_probes(table_spec: TableSpec) -> Iterator[str]:

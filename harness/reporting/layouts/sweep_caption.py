@@ -1,10 +1,10 @@
 """Write the caption of an experiment that has no table in a paper: what it compares, and in which setup."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from harness.config.expansion.cell import Cell
-from harness.config.expansion.descriptions import describe_training
+from harness.config.expansion.descriptions import describe_training, name_some_rows
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.encoders import WEIGHTS, read_description
 from harness.config.experiment.labels import (
@@ -15,8 +15,10 @@ from harness.config.experiment.labels import (
     title_settings,
     value_to_label,
 )
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.config.settings.profile import LENGTH_RULES, replace_bfloat16
 from harness.core.text import join_words
+from harness.reporting.layouts.differences import USUALLY_EQUAL
 from harness.reporting.layouts.table_layout import (
     read_table_layout,
 )
@@ -24,8 +26,6 @@ from harness.specs.pretraining import PretrainSpec
 
 # the settings that every caption already describes
 _MENTIONED_SETTINGS = ("model.encoder", WEIGHTS, "data.image_size", "schedule.epochs")
-# a caption omits the first setting of a pair if it equals the second
-_USUALLY_EQUAL = {"schedule.bn_batch_size": "schedule.batch_size", "evaluate.data.image_size": "data.image_size"}
 
 
 def write_sweep_caption(table_spec: TableSpec, shown: Sequence[Cell]) -> str:
@@ -35,7 +35,8 @@ def write_sweep_caption(table_spec: TableSpec, shown: Sequence[Cell]) -> str:
     pretrainings = [cell.pretraining for cell in cells if cell.pretraining]
     setup = []
     if pretrainings:
-        setup += [_describe_encoders(table_spec, pretrainings), describe_training(pretrainings)]
+        scope = "trained here: " if any(cell.declared.imported for cell in cells) else ""
+        setup += [scope + _describe_encoders(table_spec, pretrainings), describe_training(pretrainings)]
     setup.append(_describe_evaluations(cells, {spec.data.dataset for spec in pretrainings}))
     if fixed := _describe_fixed_settings(table_spec):
         setup.append(fixed)
@@ -75,7 +76,7 @@ def _describe_topic(table_spec: TableSpec) -> str:
     if experiment.display.shows_trials:
         topic = f"Trials of {varied} for {subject}"
     elif experiment.is_final_table:
-        topic = f"{subject} with tuned {varied}"
+        topic = _describe_tuned(table_spec, titles)
     elif varied:
         topic = f"Effect of {varied} on {subject}"
     else:
@@ -88,6 +89,16 @@ def _describe_topic(table_spec: TableSpec) -> str:
     if cells[0].imported or experiment.table:  # the name of a method keeps its spelling
         topic = topic[0].upper() + topic[1:]
     return topic
+
+
+def _describe_tuned(table_spec: TableSpec, titles: Mapping[str, str]) -> str:
+    """Name each method with only its own tuned settings: `BYOL with tuned τ_base; SimCLR with tuned temperature`."""
+    methods_by_settings = defaultdict[str, dict[str, None]](dict)
+    for cell in table_spec.compared_cells:
+        if settings := join_titles(table_spec.experiment, cell.declared.combination):
+            methods_by_settings[settings][titles[cell.row]] = None
+    parts = [f"{join_words(methods)} with tuned {settings}" for settings, methods in methods_by_settings.items()]
+    return "; ".join(parts)
 
 
 def _describe_encoders(table_spec: TableSpec, pretrainings: Sequence[PretrainSpec]) -> str:
@@ -108,14 +119,18 @@ def _describe_fixed_settings(table_spec: TableSpec) -> str:
     """Describe the overrides that apply to all cells and that the rest of the caption does not mention."""
     experiment = table_spec.experiment
     fixed = replace_bfloat16(experiment.set, experiment.precision)
-    repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
+    repeated = [name for name, other in USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
     unmentioned = [name for name in fixed if name not in _MENTIONED_SETTINGS and name not in repeated]
-    unused = set(fixed).intersection(
-        *(cell.effects.unapplied for cell in table_spec.compared_cells)
-    )  # by a search's winners
-    unmentioned = [name for name in unmentioned if name not in unused]
-    titles = title_settings(experiment, unmentioned)
-    return describe_values({title: value_to_label(fixed[name]) for name, title in titles.items()})
+    parts = []
+    for setting, title in title_settings(experiment, unmentioned).items():
+        cells = table_spec.compared_cells if setting.startswith(EVALUATION_PREFIX) else table_spec.trained_cells
+        applying = [cell for cell in cells if setting not in cell.effects.unapplied]
+        if not applying:  # the winners of a search may all lack it
+            continue
+        part = describe_values({title: value_to_label(fixed[setting])})
+        rows = name_some_rows(applying, cells)
+        parts.append(f"{part} for {rows}" if rows else part)
+    return ", ".join(parts)
 
 
 def _list_adapted_settings(table_spec: TableSpec) -> list[str]:

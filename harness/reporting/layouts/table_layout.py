@@ -157,9 +157,11 @@ class TableLayout(DeclaredLayout):
         name: the table's name in commands and file names.
         paper_table: the id of the paper's table that this layout is based on, if any.
         legend: the few notes that are needed to read the numbers correctly; they are printed below the table.
+        differences: a sentence for the caption, with the settings that differ between rows but have no column.
         custom_caption: the user's caption, which replaces `caption` and the description of the setup.
         wide: whether the LaTeX float spans both columns of a two-column paper even if it would fit into one.
         tuned_columns: the label columns of a table of winners that show the selected hyperparameters.
+        tuning: the note on how these hyperparameters were selected.
         raw_latex: the texts that the user wrote in LaTeX; they are not escaped in .tex files.
         custom_rows: the label of the custom method or encoder in each cell that repeats a BYOL cell.
         row_names, metric_titles: cell names and metric headings that replace the defaults.
@@ -171,9 +173,11 @@ class TableLayout(DeclaredLayout):
     name: str = ""
     paper_table: str = ""
     legend: tuple[str, ...] = ()
+    differences: str = ""
     custom_caption: str = ""
     wide: bool = False
     tuned_columns: tuple[str, ...] = ()
+    tuning: str = ""
     raw_latex: tuple[str, ...] = ()
     custom_rows: dict[str, str] = field(default_factory=dict)
     row_names: dict[str, str] = field(default_factory=dict)

@@ -1,0 +1,87 @@
+"""Check that a caption states the settings in which the rows differ, and none that a column shows."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.config.expansion.descriptions import describe_unapplied_settings
+from harness.config.expansion.expand import expand_table
+from harness.reporting.layouts.differences import describe_differences
+from harness.study.study import Study
+from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder
+from tests.support.messages import mentions
+
+pytestmark = pytest.mark.usefixtures("outside_checkout", "without_mlflow")
+
+
+def describe(*targets: str, **options: Any) -> str:
+    (layout,) = Study(targets, **options).resolved.layouts.values()
+    return layout.differences
+
+
+def write(name: str, **content: Any) -> str:
+    Path(name).write_text(json.dumps(content))
+    return name
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("targets", [["byol", "simclr"], ["1a"]], ids=["sweep", "paper's table"])
+def test_an_imported_encoder_is_named_with_its_network_and_image_size(targets: list[str]) -> None:
+    write_timm_folder(Path("theirs"), "resnet")
+    stated = describe(*targets, encoder="./theirs")
+    assert mentions(stated, "theirs", "resnet_tiny", IMAGE_SIZE, 16)
+
+
+@pytest.mark.slow
+def test_an_encoder_that_is_evaluated_at_the_others_size_is_named_with_its_own() -> None:
+    write_timm_folder(Path("theirs"), "resnet")
+    assert mentions(describe("byol", encoder="./theirs", set={"evaluate.image_size": 16}), "pretraining", IMAGE_SIZE)
+
+
+@pytest.mark.parametrize(
+    ("cell", "word"),
+    [
+        ({"set": {"weight_decay": 0}}, "weight decay"),
+        ({"set": {"tau": 0.5}}, "τ"),
+        ({"set": {"normalization": "none"}}, "normalization"),
+        ({"set": {"blur_prob": 0.3}}, "augmentations"),
+        ({"evaluate": {"momentum": 0.5}}, "evaluation momentum"),
+    ],
+)
+def test_listed_cells_state_what_their_names_hide(cell: dict[str, Any], word: str) -> None:
+    assert word in describe(write("mine.yaml", recipe="byol", cells=[{"id": "usual"}, {"id": "other", **cell}]))
+
+
+def test_two_methods_state_a_setting_of_the_objective_that_both_have() -> None:
+    assert "τ" not in describe("byol", "simclr")
+    assert "τ" in describe("byol", write("slow.yaml", extends="simclr", target="ema", tau=0.5))
+
+
+@pytest.mark.parametrize(
+    "grid",
+    [{"batch_size": [32, 64]}, {"augmentations": ["byol", "crop_only"]}, {"backbone": ["resnet18", "resnet34"]}],
+    ids=lambda grid: next(iter(grid)),
+)
+def test_what_a_column_shows_is_not_repeated(grid: dict[str, Any]) -> None:
+    assert describe("byol", grid=grid) == ""
+
+
+def test_the_untrained_row_is_named_if_it_has_only_one_of_the_swept_sizes() -> None:
+    stated = describe("byol", grid={"image_size": [16, 24]})
+    assert mentions(stated, "Untrained", 16)
+    assert "24" not in stated
+
+
+@pytest.mark.slow
+def test_the_papers_tables_keep_their_captions() -> None:
+    assert {describe_differences(expand_table(table, "laptop")) for table in ("1b", "3", "5b", "16")} == {""}
+
+
+def test_a_swept_setting_that_a_method_lacks_does_not_apply_to_any_of_its_trials() -> None:
+    paired = {"lr": [0.1, 0.2], "predictor_lr_multiplier": [1, 10]}
+    (table_spec,) = Study(["byol", "simclr"], paired=paired).resolved.table_specs
+    (note,) = describe_unapplied_settings(table_spec)
+    assert "SimCLR" in note
+    assert "0.2" not in note
