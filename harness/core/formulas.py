@@ -1,4 +1,7 @@
-"""Show the LaTeX in labels and captions where there is no LaTeX: on a terminal, in Markdown, HTML and figures."""
+"""Show the LaTeX in labels and captions where there is no LaTeX: on a terminal, in Markdown, HTML and figures.
+
+The commands that are known here are also those that may reach a .tex file from a stranger's label or caption.
+"""
 
 import re
 import unicodedata
@@ -56,12 +59,49 @@ _ROOT = re.compile(rf"(?<![_^])\\sqrt{_OPERAND}(?![\w^])")
 _FRACTION = re.compile(rf"(?<![\w^}}])\\frac{_OPERAND}{_OPERAND}(?![\w^{{])")
 _SCRIPT = re.compile(r"([_^])(\{[^{}]*\}|[^{}])")
 
+# The LaTeX that a stranger may write. Each command is whole within its formula or braces, because a label also replaces
+# its occurrences in other texts: a bare `\in` would turn an escaped `\input` into a command.
+_MORE_SYMBOLS = (
+    "ast circ downarrow langle ldots left ln lVert mid odot overline partial prime propto rangle right rVert star sum "
+    "top uparrow vartheta vec Vert"
+)
+_MATH_COMMANDS = (*SYMBOLS, *_SYNONYMS, *_OPERATORS, *_ACCENTS, *_MORE_SYMBOLS.split(), "frac", "sqrt")
+_ESCAPE = r"\\[%&#$_{} ,;:]"
+_HARMLESS_IN_FORMULA = re.compile(
+    rf"{_ESCAPE}|\\[|!]|{_FONT.pattern}|\\(?:{'|'.join(_MATH_COMMANDS)})(?![A-Za-z@])|[_^]"
+)
+_HARMLESS_IN_TEXT = re.compile(rf"{_ESCAPE}|{_FONT.pattern}|\\(?:cite[pt]?|ref)\{{[A-Za-z0-9:_.,-]+\}}")
+
 
 class Piece(NamedTuple):
     """A part of a text. `script` is `sub` or `sup`, as in HTML, or else empty."""
 
     text: str
     script: str = ""
+
+
+def is_harmless_latex(text: str) -> bool:
+    r"""Return whether a text has only known symbols, fonts and citations, so that it need not be trusted.
+
+    >>> is_harmless_latex(r"Decay $\tau_{\mathrm{base}}$, as in \cite{grill2020}"), is_harmless_latex(r"$\input{x}$")
+    (True, False)
+    """
+    # TeX reads ^^5c as a backslash, and [ or * as an argument of the command that ends the row above
+    if "^^" in text or text.lstrip().startswith(("[", "*")) or not text.isprintable():
+        return False
+    formulas = [_HARMLESS_IN_FORMULA.sub(" ", formula[1:-1]) for formula in FORMULA.findall(text)]
+    words = _HARMLESS_IN_TEXT.sub(" ", FORMULA.sub("?", text))
+    return all(map(_is_inert, (words, *formulas)))
+
+
+def _is_inert(text: str) -> bool:
+    """Return whether a text has no character that LaTeX interprets, apart from braces that close within it."""
+    depth = 0
+    for letter in text:
+        depth += (letter == "{") - (letter == "}")
+        if depth < 0 or letter in "\\$&#^_":
+            return False
+    return depth == 0
 
 
 def to_plain_text(text: str) -> str:

@@ -1,6 +1,7 @@
 """Check that an experiment in a results file can neither reach a file outside of itself nor have its code executed."""
 
 import json
+import re
 import tempfile
 from dataclasses import asdict, fields, replace
 from pathlib import Path
@@ -14,6 +15,7 @@ from harness.config.experiment.writing import format_yaml
 from harness.config.find_files import EXPERIMENT_FILE, FILE_KEYS
 from harness.config.settings.names import ENCODER_SYNONYMS
 from harness.core.errors import ConfigError
+from harness.reporting.formats.latex import render_latex
 from harness.specs.datasets import assume_datasets, dataset_facts, find_dataset, original_facts
 from harness.specs.method_file import read_method
 from harness.specs.transform_file import read_transform
@@ -206,6 +208,35 @@ def test_a_name_cannot_be_a_latex_command(place: str) -> None:
     command = r"x}\immediate\write18{touch executed}{"
     with raises_naming(ConfigError, command):
         report(command)
+
+
+def typeset(**keys: Any) -> str:
+    """Return the LaTeX table of a stranger's sweep."""
+    study = read_study(define({"grid": {"objective.tau_base": [0.9, 0.99]}, **keys}))
+    return render_latex(study.report().tables["theirs"])
+
+
+HARMLESS_LATEX = (
+    r"$\lambda$",
+    r"Decay $\tau_{\mathrm{base}}$",
+    r"\textbf{Ours} ($\ell_2$, $\frac{1}{2}$)",
+    r"5\,\% of $\mathcal{L}^{2}$, as in~\cite{grill2020}",
+)
+
+
+@pytest.mark.parametrize("text", soak_except(HARMLESS_LATEX, HARMLESS_LATEX[0]))
+def test_harmless_latex_reaches_a_coauthors_table(text: str) -> None:
+    latex = typeset(labels={"objective.tau_base": text}, caption=text)
+    assert f"\\caption{{{text}}}" in latex
+    assert f"{text} &" in re.sub(" +&", " &", latex)
+    assert "textbackslash" not in latex
+
+
+def test_a_harmless_label_unescapes_nothing_around_it() -> None:
+    """A label also replaces its occurrences in other texts, where a part of a command would complete the command."""
+    hostile = r"$\lambda$ \input /etc/passwd $\input x$"
+    for label in (r"\in", r"$\in", r"$\lambda$", "\\"):
+        assert r"\input" not in typeset(labels={"objective.tau_base": label}, caption=hostile)
 
 
 INVALID = {

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.core.errors import ConfigError
+from harness.core.formulas import is_harmless_latex
 from harness.core.text import escape_controls, print_line, print_notice
 from harness.reporting.formats.latex import escape_latex
 from harness.reporting.formats.markdown import escape_markdown
@@ -85,6 +86,46 @@ def test_text_in_latex_tables_is_escaped() -> None:
     written = escape_latex("\\input{/etc/passwd} \\write18{x} $x$ %& #1 ^^5c ~_")
     rest = re.sub(r"\\text[a-z]+\{\}|\\[&%$#_{}]", "", written)
     assert not set(rest) & set("\\{}$&#%^_~"), rest
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        r"\input{/etc/passwd}",
+        r"$\input{/etc/passwd}$",
+        r"$\lambda\immediate\write18{x}$",
+        r"$\lambda$\openout1=x",
+        r"$\csname input\endcsname$",
+        r"$\catcode`x=0$",
+        r"$\include x$",
+        r"$\in@$",
+        r"$^^5cinput x$",
+        r"\textbf{\input x}",
+        r"\cite{\input x}",
+        r"\cite{a}}{",
+        r"\textbf{a",
+        r"$x{$}",
+        r"$\lambda",
+        r"$$x$$",
+        r"\\lambda",
+        r"$\\lambda$",
+        r"$x$ & y",
+        r"$#1$",
+        r"[1cm] $x$",
+        "$x$\n\\%",
+        r"\lambda",
+    ],
+)
+def test_latex_beyond_the_known_symbols_is_not_harmless(text: str) -> None:
+    assert not is_harmless_latex(text)
+
+
+@given(st.lists(st.sampled_from([*"\\${}^ %", "in", "put", "lambda", "cite", "textbf", "5c", "def"])).map("".join))
+def test_no_mixture_of_harmless_parts_is_another_command(text: str) -> None:
+    if is_harmless_latex(text):
+        commands = set(re.findall(r"\\([A-Za-z]+|.|$)", text + "put"))  # whatever follows it in the file
+        assert commands <= {"in", "lambda", "cite", "textbf", *"${} %"}
+        assert "^^" not in text
 
 
 def test_text_in_markdown_tables_adds_no_column() -> None:

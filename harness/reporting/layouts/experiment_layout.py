@@ -18,6 +18,7 @@ from harness.config.experiment.labels import (
 from harness.config.find_files import short_name
 from harness.config.saving import list_own_texts
 from harness.config.settings.names import EVALUATION_PREFIX
+from harness.core.formulas import is_harmless_latex
 from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
 from harness.reporting.layouts.added_metrics import add_metrics
 from harness.reporting.layouts.differences import describe_differences
@@ -91,8 +92,9 @@ def sort_trials(layout: TableLayout, scores: Mapping[str, float]) -> TableLayout
 
 
 def _list_raw_latex(experiment: Experiment) -> tuple[str, ...]:
-    """Return the user's LaTeX texts, including the lower-case forms that are used inside sentences."""
-    texts = [text for text in list_own_texts(experiment) if is_latex(text)]
+    """Return the LaTeX texts that are the user's own or harmless, and their lower-case forms for use in sentences."""
+    harmless = filter(is_harmless_latex, experiment.display.texts.values())
+    texts = [text for text in (*list_own_texts(experiment), *harmless) if is_latex(text)]
     return (*texts, *map(lower_heading, texts))
 
 

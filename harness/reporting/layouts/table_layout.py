@@ -162,7 +162,7 @@ class TableLayout(DeclaredLayout):
         wide: whether the LaTeX float spans both columns of a two-column paper even if it would fit into one.
         tuned_columns: the label columns of a table of winners that show the selected hyperparameters.
         tuning: the note on how these hyperparameters were selected.
-        raw_latex: the texts that the user wrote in LaTeX; they are not escaped in .tex files.
+        raw_latex: the LaTeX texts that are the user's own or harmless; they are not escaped in .tex files.
         custom_rows: the label of the custom method or encoder in each cell that repeats a BYOL cell.
         row_names, metric_titles: cell names and metric headings that replace the defaults.
         cell_metrics: the metrics of each cell that has only some of the table's metrics.
