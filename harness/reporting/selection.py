@@ -47,4 +47,4 @@ def select_winners(
     if rival_rows:
         winners.pop(BEST_CELL, None)
     winner_ids = {name: cell.id for name, cell in winners.items()}
-    return Selection(metric=metric, scores=scores, winners=winner_ids, edges=tuple(describe_edges(table_spec, winners)))
+    return Selection(metric=metric, scores=scores, winners=winner_ids, edges=tuple(describe_edges(table_spec, scores)))

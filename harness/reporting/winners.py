@@ -1,5 +1,6 @@
 """Find an experiment's best cells on the validation split, and detect optima at the edge of the search range."""
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -74,20 +75,22 @@ def resolve_best_baseline(table_spec: TableSpec, results: Results) -> TableSpec:
     return replace(table_spec, experiment=table_spec.experiment.with_display(baseline=best.id if best else ""))
 
 
-def describe_edges(table_spec: TableSpec, winners: Mapping[str, Cell]) -> list[str]:
-    """Return a line for each row whose winner has the smallest or the largest value that was tried for a setting."""
+def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[str]:
+    """Return a line for each row that scores best only with the smallest or the largest value tried for a setting."""
     experiment = table_spec.experiment
     titles = title_settings(experiment, experiment.varied)
     lines = []
-    for row, cells in table_spec.swept_rows.items():
-        winner = winners.get(row)
+    for cells in table_spec.swept_rows.values():
+        winner = choose_best_cell(cells, scores)
         if winner is None:
             continue
         combinations = [cell.declared.combination for cell in cells]
+        tied = [cell.declared.combination for cell in cells if math.isclose(scores[cell.id], scores[winner.id])]
         edges = []
         for setting, value in winner.declared.combination.items():
             tried = [combination[setting] for combination in combinations if setting in combination]
-            if edge := _name_edge(value, tried):
+            edge = _name_edge(value, tried)
+            if edge and all(combination.get(setting) == value for combination in tied):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
             lines.append(f"{title_row(experiment, winner.declared)} scores best with {join_words(edges)} tried.")

@@ -26,7 +26,8 @@ def plan_reruns(resolved: ResolvedStudy, plan: Plan) -> Plan | None:
     finals = []
     for trials in searches:
         winners = {row: max(cells, key=count_hours) for row, cells in trials.swept_rows.items()}
-        finals.append(resolved.expand_final(BestTrials(resolved.experiments[trials.table_id], trials, winners)))
+        assumed = BestTrials(resolved.experiments[trials.table_id], trials, winners, scores={})
+        finals.append(resolved.expand_final(assumed))
 
     # They are planned together with the trials, whose runs and compiled code they may share.
     site = resolved.site

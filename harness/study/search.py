@@ -38,12 +38,14 @@ class BestTrials:
         experiment: the search or sweep, as the user has defined it.
         trials: its cells, one for each row and combination of values.
         winners: the cell with the best validation score, by row id.
+        scores: the validation score of each cell, so that higher is better.
 
     """
 
     experiment: Experiment
     trials: TableSpec
     winners: dict[str, Cell]
+    scores: dict[str, float]
 
     @property
     def row_combinations(self) -> dict[str, tuple[dict[str, Any], ...]]:
@@ -84,7 +86,7 @@ class BestTrials:
             baseline=baseline.row if baseline else display.baseline,
             caption="",
             matrix=False,
-            notes=(*display.notes, *describe_edges(trials, self.winners)),
+            notes=(*display.notes, *describe_edges(trials, self.scores)),
             labels={name: text for name, text in display.labels.items() if name in shown},
             best={},
         )
@@ -132,7 +134,8 @@ def find_best_trials(experiment: Experiment, trials: TableSpec, results: Results
     """Choose the best cell of each swept row; raise ConfigError, with the reason, if they are not known."""
     require_final_table(experiment)
     scores = read_scores(trials, results)
-    leaders = find_winners(trials, dict.fromkeys(trials.cell_ids, -math.inf) | scores)  # no score ranks last
+    ranking = dict.fromkeys(trials.cell_ids, -math.inf) | scores  # no score ranks last
+    leaders = find_winners(trials, ranking)
     for row, cells in trials.swept_rows.items():
         has_ended = all(results.seed_state(cell_seed) in ENDED_STATUSES for cell in cells for cell_seed in cell.seeds)
         # a search may stop a trial before it has a score, but the table of a sweep waits for every score
@@ -145,7 +148,7 @@ def find_best_trials(experiment: Experiment, trials: TableSpec, results: Results
             raise ConfigError(problem, remedy)
         if not math.isfinite(scores.get(leaders[row].id, math.nan)):
             raise ConfigError(f"no trial of {row} in '{trials.name}' has a result", "add --trials, or try other ranges")
-    return BestTrials(experiment, trials, {row: leaders[row] for row in trials.swept_rows})
+    return BestTrials(experiment, trials, {row: leaders[row] for row in trials.swept_rows}, ranking)
 
 
 def recall_experiment(name: str, profile: str) -> Experiment:

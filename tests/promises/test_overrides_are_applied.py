@@ -246,10 +246,8 @@ def test_the_name_of_a_method_stands_for_its_winner(capsys: Capture) -> None:
     del validation["untrained"]
     macros = read_macros("study")
     table_spec = expand_table("study", "laptop")
-    winners = {}
     for name in ("byol", "simclr"):
         cell = max((one for one in validation if one.startswith(name)), key=validation.__getitem__)
-        winners[name] = table_spec.find_cell(cell)
         assert read_weights(f"study:{name}") == read_weights(f"study:{cell}")
         assert macros[name] == f"{scores[cell, 0, TEST_SCORE]:.1f}"
         assert main(["explain", f"study:{name}"]) == 0
@@ -257,7 +255,7 @@ def test_the_name_of_a_method_stands_for_its_winner(capsys: Capture) -> None:
     assert list(list_pretrainings("study", cell="best")) == [best]
     assert set(harness.results("study", baseline="best")["baseline"].dropna()) == {best}
 
-    assert not describe_edges(table_spec, winners), "one of two values is always at an edge"
+    assert not describe_edges(table_spec, validation), "one of two values is always at an edge"
     assert "predictor" in said.rpartition("**Sweep")[2], "SimCLR has none"
 
 

@@ -112,6 +112,13 @@ def test_only_the_trials_say_which_way_to_change_a_setting(write_record: Write) 
     assert not re.search("lower|smaller|longer", " ".join(warnings))
 
 
+@pytest.mark.parametrize(("last", "warnings"), [(59, 1), (60, 0)], ids=["best", "tied"])
+def test_a_tie_is_no_reason_to_extend_the_range(write_record: Write, last: float, warnings: int) -> None:
+    declare(["sweep", "byol", "--grid", "lr=0.2,0.4,0.8", "--name", "mine"])
+    finish(write_record, "mine", dict(zip(expand_named("mine").cell_ids, (60, 55, last, 50), strict=True)))
+    assert len(Study("mine").report().warnings) == warnings
+
+
 def test_a_table_of_winners_states_how_its_rows_differ_in_few_notes(write_record: Write) -> None:
     options = ["--grid", "tau=0.9,0.99", "--grid", "weight_decay=1e-05,1e-06", "--seeds", "3", "--baseline", "simclr"]
     declare([*SWEEP, *options])
