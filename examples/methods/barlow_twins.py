@@ -1,7 +1,6 @@
 """Barlow Twins (Zbontar et al., 2021, arXiv:2103.03230)."""
 
 import torch
-from torch import Tensor
 from torch.nn import functional as F
 
 from harness.methods import method
@@ -28,16 +27,15 @@ from harness.methods import method
         "note": "unlike its release, with Nesterov momentum and bicubic resizing in the linear probe",
     },
 )
-def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.0051, scale: float = 0.024) -> tuple[Tensor, dict]:
-    """Return scale * (sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2), and its two terms.
+def barlow_twins(batch, weight: float = 0.0051, scale: float = 0.024):
+    """Return the two terms of scale * (sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2).
 
     C_ij is the correlation over the batch between feature i of the first view and feature j of the second view.
     LARS cancels `scale` for the weights. Biases and norm parameters get the paper's lower learning rate, 0.0048 instead
     of 0.2.
     """
-    first, second = (F.normalize(view - view.mean(0), dim=0) for view in (first, second))
+    first, second = (F.normalize(view - view.mean(0), dim=0) for view in batch.projections)
     correlation = first.T @ second
     errors = (correlation - torch.eye(len(correlation), device=first.device)).square()
     diagonal = errors.diagonal().sum()
-    others = errors.sum() - diagonal
-    return scale * (diagonal + weight * others), {"invariance": diagonal, "redundancy": others}
+    return {"invariance": scale * diagonal, "redundancy": scale * weight * (errors.sum() - diagonal)}

@@ -1,9 +1,8 @@
 """SimSiam (Chen and He, 2021, arXiv:2011.10566): BYOL without an EMA target network."""
 
-from torch import nn
 from torch.nn import functional as F
 
-from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_predictor, method
+from harness.methods import ParameterGroup, Siamese, method
 
 
 @method(
@@ -34,19 +33,17 @@ from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_
         "note": "unlike its release, with Nesterov momentum and a learned scale in the projector's last norm",
     },
 )
-class SimSiam(Method):
+class SimSiam(Siamese):
     """Predicts each view's projection from the other view, with a stop-gradient on the target."""
 
     def __init__(self, spec, encoder, constant_predictor_rate: bool = True, predict: bool = True):
-        super().__init__()
-        self.online = EncoderWithProjector(spec.model, encoder)
-        self.predictor = build_predictor(spec.model) if predict else nn.Identity()
+        super().__init__(spec, encoder)
         if predict:  # Section 4.2
             self.parameter_groups = {"predictor": ParameterGroup(constant_rate=constant_predictor_rate)}
+        else:
+            self.predictor = None
 
-    def loss(self, view1, view2):
+    def terms(self, batch):
         """Return Equation 4: the negative cosine similarity, as a mean over both directions."""
-        (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)
-        p1, p2 = self.run_network(self.predictor, z1, z2)
-        loss = -(F.cosine_similarity(p1, z2.detach()) + F.cosine_similarity(p2, z1.detach())).mean() / 2
-        return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}
+        (p1, p2), (t1, t2) = batch.predictions, batch.targets
+        return -(F.cosine_similarity(p1, t2) + F.cosine_similarity(p2, t1)).mean() / 2

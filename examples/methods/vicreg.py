@@ -1,7 +1,6 @@
 """VICReg (Bardes, Ponce and LeCun, 2022, arXiv:2105.04906)."""
 
 import torch
-from torch import Tensor
 from torch.nn import functional as F
 
 from harness.methods import method
@@ -28,15 +27,14 @@ from harness.methods import method
         "note": "unlike its release, with Nesterov momentum and bicubic resizing in the linear probe",
     },
 )
-def vicreg(
-    first: Tensor, second: Tensor, invariance: float = 25.0, variance: float = 25.0, covariance: float = 1.0
-) -> tuple[Tensor, dict]:
-    """Return the weighted sum of the three terms; as in the official code, the variance term averages both views."""
-    terms = {"invariance": F.mse_loss(first, second), "variance": 0, "covariance": 0}
+def vicreg(batch, invariance: float = 25.0, variance: float = 25.0, covariance: float = 1.0):
+    """Return the three weighted terms; as in the official code, the variance term averages both views."""
+    first, second = batch.projections
+    terms = {"invariance": invariance * F.mse_loss(first, second), "variance": 0, "covariance": 0}
     for view in (first, second):
         centred = view - view.mean(0)
         between = centred.T @ centred / (len(view) - 1)
         others = between - torch.diag(between.diagonal())
-        terms["variance"] += F.relu(1 - (between.diagonal() + 1e-4).sqrt()).mean() / 2
-        terms["covariance"] += others.square().sum() / view.shape[1]
-    return invariance * terms["invariance"] + variance * terms["variance"] + covariance * terms["covariance"], terms
+        terms["variance"] += variance * F.relu(1 - (between.diagonal() + 1e-4).sqrt()).mean() / 2
+        terms["covariance"] += covariance * others.square().sum() / view.shape[1]
+    return terms

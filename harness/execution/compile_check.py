@@ -303,7 +303,7 @@ def _update_on_noise(spec: RunSpec, state: TrainingState, number: int) -> Tensor
     device = state.ranks.device
     microbatch = _draw_noise(spec, images, number, device)
     if state.method.uses_labels:
-        microbatch.append(torch.arange(images, device=device) % CLASSES)
+        microbatch.append(torch.arange(images, device=device) % 2)  # a custom head may have only two classes
     state.step = state.total // 2 + number
     seed_random_layers(0, state.step, 0)  # both variants must drop the same values
     loss, _ = train_step(state, [tuple(microbatch)])

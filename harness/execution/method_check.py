@@ -27,7 +27,6 @@ from harness.core.text import Say
 from harness.methods.base import Method
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
-from harness.specs.datasets import dataset_facts
 from harness.specs.method_analysis import MULTIPLIED_PARTS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
@@ -47,6 +46,7 @@ UPDATES_BEFORE_CHECKPOINT = 2  # one more step follows it
 LEAST_UPDATES_IN_EPOCH = 8  # so that the steps taken mid-training come before the end
 SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the steps of a ViT would take a minute
 SAME_LOSS = 1e-4  # the largest relative difference of two losses that counts as rounding
+TWIN_LIKENESS = 0.9  # any closer, and the logarithm of their distance would magnify rounding errors
 NAMED_AT_MOST = 3  # values or parameters in a message
 # the causes of errors that more images would not mend; the errors that the harness raises itself have none
 MISTAKE_FOR_ANY_BATCH = NameError | AttributeError | ImportError | TypeError | None
@@ -64,7 +64,7 @@ def check_at_first_use(
     """Check a method unless a pass is already recorded; raise ConfigError in all processes if it fails.
 
     The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate. `announce` is
-    called before the method check begins, and `warn` if it cannot be made.
+    called before the method check begins. A check that calls `warn` records no pass, so its remark is repeated.
     """
     facts = {
         "model": to_json_value(spec.model),
@@ -83,11 +83,11 @@ def check_at_first_use(
         announce()
         try:
             with torch.random.fork_rng(devices=[]):  # the process may be a user's notebook
-                is_checked = check_method(spec, file, store, warn)
+                has_passed = check_method(spec, file, store, warn)
         except ConfigError as error:
             own_error = error
             return type(error).__name__, error.problem, error.remedy
-        if is_checked:
+        if has_passed:
             write_json(verdict, facts)
         return None
 
@@ -98,14 +98,23 @@ def check_at_first_use(
 
 
 def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> bool:
-    """Raise MethodRefusedError if a method fails the single-process check; return whether it was checked."""
+    """Raise MethodRefusedError if a method fails the single-process check; return whether it had no remark."""
+    dead: list[str] = []
+
+    def check(small: PretrainSpec) -> None:
+        _check_updates(spec, file, store, small)
+        dead.extend(_find_dead_settings(spec, file, store, small))
+
     try:
-        _check_on_small_images(spec, partial(_check_updates, spec, file, store))
+        _check_on_small_images(spec, check)
     except _TooFewImagesError as error:
         _check_shapes(spec, file, store)
         warn(f"could not check whether {file.name} resumes exactly, because {error}")
         return False
-    return True
+    for name in dead:
+        problem = f"`{name}` changes the loss but no gradient on random data, so it may not affect training"
+        warn(f"{problem}; look for a term that uses only detached tensors, such as the targets")
+    return not dead
 
 
 def check_shared_batch(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> None:
@@ -193,7 +202,8 @@ def _check_shapes(spec: PretrainSpec, file: Path, store: RunsFolder) -> None:
     try:
         with torch.device("meta"):
             shapes = [(whole.global_batch_size, 3, size, size) for _, size in whole.sized_views()]
-            method.loss(*(torch.empty(shape, dtype=parameter_dtype(whole.precision)) for shape in shapes))
+            views = [torch.empty(shape, dtype=parameter_dtype(whole.precision)) for shape in shapes]
+            method.loss(*views, *_invent_labels(whole))
     except Exception as error:
         # code that needs values fails too, but torch then names the device
         if isinstance(error, CustomCodeError) and "meta" not in str(error.__cause__ or error).lower():
@@ -237,12 +247,57 @@ def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pre
     _check_loss_changes_no_buffer(whole, resumed, small)
 
 
+def _find_dead_settings(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> list[str]:
+    """Return the method's settings that change its loss but no gradient, as the weight of a detached term does."""
+
+    def measure(settings: dict[str, Any]) -> Iterator[tuple[float, list[float]]]:
+        """Yield the loss and the length of each parameter's gradient, at steps where a ramp from 0 has begun."""
+        changed = replace(small, objective=replace(small.objective, settings=small.objective.settings | settings))
+        state = _build_small_state(spec, changed, file, store)
+        state.method.total = state.total
+        for step in (state.total // 2, state.total - 1):
+            state.method.step = step
+            seed_random_layers(spec.seed, step, 0)
+            with _deterministic_algorithms():
+                loss, _ = state.method.loss(*_draw_views(state, small), *_invent_labels(small))
+                gradients = torch.autograd.grad(loss, state.trained_parameters(), materialize_grads=True)
+            yield loss.item(), [gradient.double().norm().item() for gradient in gradients]
+
+    usual = list(measure({}))
+
+    def is_dead(settings: dict[str, Any]) -> bool:
+        changes_loss = False
+        try:
+            for (loss, gradients), (usual_loss, usual_gradients) in zip(measure(settings), usual, strict=True):
+                if gradients != usual_gradients:
+                    return False
+                changes_loss |= loss != usual_loss
+        except CustomCodeError:  # the method need not accept the value that was tried
+            return False
+        return changes_loss
+
+    numbers = {name: value for name, value in small.objective.settings.items() if not isinstance(value, str)}
+    return [name for name, value in numbers.items() if is_dead({name: _choose_other_value(value)})]
+
+
+def _choose_other_value(value: float) -> float:
+    """Return another value of the same type; a share stays between 0 and 1."""
+    if isinstance(value, bool):
+        return not value
+    if isinstance(value, int):
+        return value // 2 if value > 1 else value + 1
+    return value / 2 or 0.5
+
+
 def _check_halves(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> None:
     state = _build_small_state(spec, small, file, store)
     method = state.method
     views = _draw_views(state, small)
     # each image gets a colour, because an encoder gives plain noise almost equal features
     views = tuple(view + 2 * views[0][:, :, :1, :1] for view in views)
+    for view in views:  # the first image gets a twin in the other half, which a search for neighbours must not miss
+        view[-2].lerp_(view[0], TWIN_LIKENESS)
+    views += tuple(_invent_labels(small))
     method.step = state.total // 2
     method.total = state.total
     # processes share the statistics of the whole batch, so these are fixed; dropout is switched off
@@ -253,7 +308,15 @@ def _check_halves(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pret
     method.training = True  # only its layers are in eval mode
     for name in state.own_buffers():  # in eval mode, these would replace the statistics of the batch
         method.get_submodule(name.rpartition(".")[0]).training = True
-    halves = torch.arange(small.global_batch_size // 2 * 2).view(2, -1)
+    _compare_halves(method, views)
+    for buffer in state.own_buffers().values():
+        if buffer.ndim > 1:  # a long queue of random vectors has nearer neighbours than the twin
+            buffer.detach().zero_()
+    _compare_halves(method, views)
+
+
+def _compare_halves(method: Method, views: tuple[Tensor, ...]) -> None:
+    halves = torch.arange(len(views[0]) // 2 * 2).view(2, -1)
     expected = _simulate_loss(method, views, halves.view(1, -1))
     shared = _simulate_loss(method, views, halves)
     is_same = partial(math.isclose, shared, rel_tol=SAME_LOSS, abs_tol=SAME_LOSS / 100)
@@ -267,8 +330,8 @@ def _check_halves(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pret
     if not is_same(expected):
         raise MethodRefusedError(
             f"the `loss` of {method.name} depends on the number of processes, each of which sees a part of the batch",
-            "return a mean over images, use `self.gather` and `self.offset` for the full batch, or set "
-            "HARNESS_DEVICES=1",
+            "subclass `Siamese`, return a mean over images, use `self.gather` and `self.offset` for the full batch, or "
+            "set HARNESS_DEVICES=1",
         )
 
 
@@ -304,9 +367,8 @@ def _build_small_state(spec: PretrainSpec, small: PretrainSpec, file: Path, stor
     """Execute the method's file anew, as a resumed run does, and return the start of the training that is checked."""
     # the schedules keep the run's number of steps, although each step has fewer images
     images = small.global_batch_size * max(spec.images // spec.global_batch_size, LEAST_UPDATES_IN_EPOCH)
-    classes = dataset_facts(spec.data.dataset).classes
     ranks = Ranks(BatchPlan(small.global_batch_size, small.global_batch_size))
-    return build_pretraining_state(small, images, classes, ranks, file, store)
+    return build_pretraining_state(small, images, spec.classes, ranks, file, store)
 
 
 def _shrink(spec: PretrainSpec, size: int, images: int) -> PretrainSpec:
@@ -337,10 +399,15 @@ def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
     return draw_noise_views(sizes, spec.global_batch_size, state.step, CPU, parameter_dtype(spec.precision))
 
 
+def _invent_labels(spec: PretrainSpec) -> list[Tensor]:
+    """Return what follows the views in a micro-batch: alternating labels, if the method asks for labels."""
+    return [torch.arange(spec.global_batch_size) % 2] if spec.objective.is_custom_with_labels else []
+
+
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
     """Run the next step on noise, and return its loss."""
     seed_random_layers(spec.seed, state.step, 0)
-    return train_step(state, [_draw_views(state, spec)])[0]
+    return train_step(state, [(*_draw_views(state, spec), *_invent_labels(spec))])[0]
 
 
 def _check_loss_changes_no_buffer(state: TrainingState, twin: TrainingState, spec: PretrainSpec) -> None:
@@ -351,7 +418,7 @@ def _check_loss_changes_no_buffer(state: TrainingState, twin: TrainingState, spe
     before = {name: digest_tensor(buffer) for name, buffer in state.own_buffers().items()}
     for copy in (state, twin):
         seed_random_layers(spec.seed, copy.step, 0)
-        copy.method.loss(*_draw_views(copy, spec))
+        copy.method.loss(*_draw_views(copy, spec), *_invent_labels(spec))
     changed = [name for name, buffer in state.own_buffers().items() if digest_tensor(buffer) != before.get(name)]
     if changed and _uses_buffers(state, twin, spec, changed):
         names = _list_some([f"`self.{name}`" for name in changed])

@@ -1,11 +1,11 @@
 """The ablations of BYOL that use no negatives: other targets and predictors, and other normalisations in the loss.
 
-These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT and a custom loss have the same choice
-of networks, and override only `compare`.
+These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR and RAFT have the same choice of networks,
+and override only `compare`.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Literal
 
 import torch
@@ -47,29 +47,30 @@ class Ablation(Method):
 
     def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
         (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)
-
-        if self.target is not None:
-            with torch.no_grad():
-                t1, t2 = self.run_network(self.target, view1, view2)
-        elif self.objective.target == "stop_gradient":
-            t1 = z1.detach()
-            t2 = z2.detach()
-        else:
-            t1, t2 = z1, z2
-
-        if self.objective.predictor_fit == "least_squares":
-            p1 = least_squares_prediction(z1, t2, gather=self.gather)
-            p2 = least_squares_prediction(z2, t1, gather=self.gather)
-        elif self.objective.predictor_fit == "unit_least_squares":
-            p1 = least_squares_prediction(l2_normalize(z1), l2_normalize(t2), gather=self.gather)
-            p2 = least_squares_prediction(l2_normalize(z2), l2_normalize(t1), gather=self.gather)
-        elif self.predictor is not None:
-            p1, p2 = self.run_network(self.predictor, z1, z2)
-        else:
-            p1, p2 = z1, z2
-
+        t1, t2 = self._project_targets((view1, view2), (z1, z2))
+        p1, p2 = self._predict((z1, z2), (t1, t2))
         loss = self.compare(p1, p2, t1, t2)
         return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}
+
+    def _project_targets(self, views: Sequence[Tensor], z: Sequence[Tensor]) -> Sequence[Tensor]:
+        """Return the target projection of each view, whose online projection is in `z`."""
+        if self.target is not None:
+            with torch.no_grad():
+                return self.run_network(self.target, *views)
+        if self.objective.target == "stop_gradient":
+            return [projection.detach() for projection in z]
+        return z
+
+    def _predict(self, z: Sequence[Tensor], t: Sequence[Tensor]) -> Sequence[Tensor]:
+        """Return the prediction from each online projection. Least squares needs exactly two views."""
+        if self.objective.predictor_fit == "learned":
+            return z if self.predictor is None else self.run_network(self.predictor, *z)
+        z1, z2, t1, t2 = *z, *t
+        if self.objective.predictor_fit == "unit_least_squares":
+            z1, z2, t1, t2 = map(l2_normalize, (z1, z2, t1, t2))
+        p1 = least_squares_prediction(z1, t2, gather=self.gather)
+        p2 = least_squares_prediction(z2, t1, gather=self.gather)
+        return p1, p2
 
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         """Return the loss of this process for the predictions p and the target projections t of both views."""

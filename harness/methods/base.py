@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Any, ClassVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -54,6 +54,7 @@ class Method(nn.Module):
         gather_all: concatenates a tensor over all processes, whether or not they share batch statistics.
         outputs: the extra outputs of `loss` for this process's images in the last step.
         step, total: the current optimizer step, counted from 0, and the total number of steps.
+        microbatch: the number of the current micro-batch among those of all processes in the step.
         parameter_groups: optimizer options for submodules, keyed by names such as `online.projector`.
         autocast: returns the mixed-precision context for forward passes; losses are computed outside of it.
         joins_views: whether `run_network` concatenates views of equal size; batch statistics stay per view.
@@ -62,7 +63,7 @@ class Method(nn.Module):
     """
 
     views: int = 1
-    uses_labels: ClassVar[bool] = False
+    uses_labels: bool = False
 
     def __init__(self) -> None:
         super().__init__()
@@ -73,6 +74,7 @@ class Method(nn.Module):
         self.outputs: Outputs = {}
         self.step = 0
         self.total = 1
+        self.microbatch = 0
         self.parameter_groups: dict[str, ParameterGroup] = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext
         self.joins_views = False

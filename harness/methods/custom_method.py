@@ -11,15 +11,15 @@ from torch import Tensor
 from harness.core.compile_cache import use_private_compile_cache
 from harness.core.custom_code import execute_code, explain_custom_error, list_custom_lines, refuse_uncopied_imports
 from harness.core.errors import CustomCodeError, UserError
-from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
+from harness.methods.siamese import Batch, Siamese, check_scalar
 from harness.models.encoder import Encoder
 from harness.specs.code_file import read_code_copy
 from harness.specs.custom_method import TERM_PREFIX, range_limits
 from harness.specs.method_file import check_required_packages
 from harness.specs.pretraining import PretrainSpec
 
-_SET_BY_TRAIN_LOOP = ("step", "total", "offset", "outputs")  # attributes of every `Method`
+_SET_BY_TRAIN_LOOP = ("step", "total", "microbatch", "offset", "outputs")  # attributes of every `Method`
 
 
 def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
@@ -32,11 +32,13 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     with _explain_errors(path), refuse_uncopied_imports(path):
         defined = getattr(execute_code(source, path), identity.name)
         if not isinstance(defined, type):
-            method = _with_checks(LossFunction, path)(spec, encoder, defined, path)
+            method = _with_checks(LossFunction, path)(spec, encoder, defined)
         elif issubclass(defined, Method):
             method = _with_checks(defined, path)(spec, encoder, **spec.objective.settings)
         else:
-            raise CustomCodeError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
+            raise CustomCodeError(
+                f"{path}: {identity.name} must be a subclass of Siamese or Method from harness.methods"
+            )
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise CustomCodeError(f"{path}: {identity.name} has no encoder", "store it with `self.encoder = encoder`")
     for name in _SET_BY_TRAIN_LOOP:  # a setting stored under such a name would be silently overwritten
@@ -44,6 +46,7 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training loop overwrites"
             raise CustomCodeError(problem, "choose another name")
     method.name = identity.name
+    method.uses_labels = identity.labels
     method.declared_range = range_limits(identity.loss_range)
     return method
 
@@ -65,8 +68,8 @@ class CheckedMethod(Method):
     def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
         """Return the loss, with its terms and with the outputs that the learning curves need.
 
-        Unless the method returns them, the representations are the first outputs of its encoder, and the projections
-        are the representations.
+        Unless the method returns them, the representations are the first outputs of its encoder. Nothing stands in
+        for missing projections, because their metrics would not be comparable with those of other methods.
         """
         encoded: list[Tensor] = []
         hook = self.encoder.register_forward_hook(lambda _encoder, _images, features: encoded.append(features.detach()))
@@ -80,9 +83,8 @@ class CheckedMethod(Method):
                 remedy = "return its features for the first view along with the loss, as {'representations': features}"
                 raise CustomCodeError(f"{self.method_file}: the loss does not call the encoder", remedy)
             outputs["representations"] = encoded[0][:images].to(views[0].dtype)
-        outputs.setdefault("projections", outputs["representations"])
         for name in ("representations", "projections"):
-            if outputs[name].ndim != 2 or len(outputs[name]) != images:
+            if name in outputs and (outputs[name].ndim != 2 or len(outputs[name]) != images):
                 problem = f"must have a row for each of the {images} images, not the shape {tuple(outputs[name].shape)}"
                 raise CustomCodeError(f"{self.method_file}: '{name}' {problem}")
         return loss, outputs
@@ -101,49 +103,21 @@ class CheckedMethod(Method):
         return self.declared_range
 
 
-class LossFunction(Ablation):
-    """The short form of a custom method: BYOL's networks with a user's function as their loss."""
+class LossFunction(Siamese):
+    """The short form of a custom method: a user's function stands for `terms`."""
 
-    def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
+    def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any) -> None:
         super().__init__(spec, encoder)
         self._function = function
-        self._path = path
-        self._terms: Outputs = {}  # passed from `compare` to `loss`
 
-    def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
-        loss, outputs = super().loss(view1, view2)
-        terms = self._terms
-        self._terms = {}
-        return loss, terms | outputs
-
-    def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
-        """Return the loss of all images that share batch statistics, which is the same in all of their processes.
-
-        In the backward pass, `gather` adds up the gradients of all processes, and the training step then averages the
-        gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
-        """
-        arguments = [self.gather(p1), self.gather(p2)]
-        if self.objective.predictor or self.objective.target != "online":
-            arguments += [self.gather(t1), self.gather(t2)]
-        result = self._function(*arguments, **self.objective.settings)
-        loss, self._terms = _split_result(result, p1.device, self._path)
-        return loss
+    def terms(self, batch: Batch) -> Any:
+        return self._function(batch, **self.objective.settings)
 
 
-def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
+def _split_result(result: Any, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
     """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
-    loss: Any = result
-    named: Any = {}
-    if isinstance(result, tuple) and len(result) == 2:
-        loss, named = result
-    is_scalar = isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device
-    # a trained method may be studied under `torch.no_grad`
-    if not is_scalar or (torch.is_grad_enabled() and not loss.requires_grad):
-        returned = type(loss).__name__
-        if isinstance(loss, Tensor):
-            gradient = "a" if loss.requires_grad else "no"
-            returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
-        raise CustomCodeError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
+    loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
+    check_scalar(loss, "the loss", device, path)
     if not isinstance(named, dict) or not all(_is_named_tensor(name, value) for name, value in named.items()):
         raise CustomCodeError(f"{path}: the second return value must be a dict of tensors, such as {{'my_term': term}}")
     return loss, named

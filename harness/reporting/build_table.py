@@ -9,6 +9,7 @@ from typing import Any
 from harness.config.expansion.cell import Cell, ReplacedSetting
 from harness.config.expansion.descriptions import (
     describe_conversions,
+    describe_label_use,
     describe_methods,
     describe_partial_batches,
     describe_size_differences,
@@ -294,6 +295,7 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
         notes += [*methods, *evaluations, table_spec.note]
     else:
         legend = [*layout.legend, *methods, *test_sets, *evaluations, table_spec.note]
+    legend += describe_label_use(table_spec)
     return replace(table, layout=replace(layout, notes=tuple(filter(None, notes)), legend=tuple(filter(None, legend))))
 
 

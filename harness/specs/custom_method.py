@@ -1,36 +1,26 @@
 """Declare a custom self-supervised method, and identify it in a spec. See docs/methods.md."""
 
 import math
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Any, Literal
 
-from harness.specs.bounds import Finite
+from harness.specs.bounds import Finite, NonNegativeInt
 
 Range = tuple[Finite | None, Finite | None]  # the lowest and the highest allowed value; None for no limit
 
 
-def method[Loss: Callable[..., object]](
-    *,
-    predictor: bool = False,
-    target: Literal["ema", "constant", "stop_gradient", "online"] = "online",
-    recipe: Mapping[str, object] | None = None,
-    bounds: Mapping[str, Range] | None = None,
-    loss_range: Range = (None, None),
-    requires: tuple[str, ...] = (),
-    symmetric: bool = True,
-    extra_values: int = 0,
-) -> Callable[[Loss], Loss]:
+@dataclass(frozen=True, kw_only=True)
+class MethodDecorator:
     """Declare that the decorated function is the loss of a method, or that the decorated class is a method.
 
-    The arguments are parsed without running the file, so they must be literals. A class builds its networks itself;
-    `predictor` and `target` then declare which networks it has, for cost estimates and for the related settings.
+    The arguments are parsed without running the file, so they must be literals. A function or a subclass of `Siamese`
+    gets the networks that `predictor` and `target` declare. Any other class builds its networks itself, and declares
+    them for cost estimates and for the related settings.
 
     Args:
         predictor: whether a predictor follows the projector of the online network.
-        target: how the target network changes, as in `objective.target`. With `online` and without a predictor, the
-            loss gets the projections of both views. Otherwise, it gets the predictions (or the projections, without a
-            predictor) of both views, followed by the target projections of both views.
+        target: how the target network changes, as in `objective.target`.
+        labels: whether the loss gets the class of each image. The method is then trained without the validation images.
         recipe: the settings in which the method differs from the base recipe at the paper's scale, by dotted name.
             Linear probe settings start with `linear.`, such as `linear.learning_rates`. The text under `note` is
             printed below every table with the method, for example to list differences from the original code.
@@ -42,8 +32,22 @@ def method[Loss: Callable[..., object]](
             predictor and target network, such as a queue.
 
     """
-    return lambda loss: loss
 
+    predictor: bool = False
+    target: Literal["ema", "constant", "stop_gradient", "online"] = "online"
+    labels: bool = False
+    recipe: dict[str, Any] | None = None
+    bounds: dict[str, Range] | None = None
+    loss_range: Range = (None, None)
+    requires: tuple[str, ...] = ()
+    symmetric: bool = True
+    extra_values: NonNegativeInt = 0
+
+    def __call__[Loss](self, loss: Loss) -> Loss:
+        return loss
+
+
+method = MethodDecorator
 
 METHOD_SETTINGS_KEY = "objective.settings"  # the setting that contains the values of the loss function's own parameters
 TERM_PREFIX = "term_"  # prefix of the individual loss terms in the learning curves
@@ -62,6 +66,7 @@ class MethodSource:
     interface: the version of the method interface.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
     is_class: whether the method is a module, and not only a loss function.
+    labels: whether its loss gets the class of each image.
     symmetric, extra_values: declared values for cost estimates; see `method`.
     """
 
@@ -71,5 +76,6 @@ class MethodSource:
     bounds: dict[str, Range] = field(default_factory=dict, hash=False)
     loss_range: Range = (None, None)
     is_class: bool = False
+    labels: bool = False
     symmetric: bool = True
     extra_values: int = 0

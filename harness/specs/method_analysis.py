@@ -14,17 +14,16 @@ from harness.specs.custom_method import METHOD_SETTINGS_KEY
 
 _OF_PROJECTOR = ("model.projector", "model.projector_norm", "model.output_norm", "model.head_bias")
 _OF_PREDICTOR = ("model.predictor", "model.predictor_norm", "model.predictor_start", "model.head_bias")
-_OF_TARGET = ("objective.tau_base", "model.target_start")
+_OF_TARGET = ("objective.tau_base", "objective.tau_schedule", "model.target_start")
 # the name of the part of a method to which each multiplier applies
 MULTIPLIED_PARTS = {"optimizer.projector_lr_multiplier": "projector", "optimizer.predictor_lr_multiplier": "predictor"}
 _USED_BY_HELPERS = {
     "build_projector": _OF_PROJECTOR,
     "build_predictor": _OF_PREDICTOR,
     "EncoderWithProjector": (*_OF_PROJECTOR, "optimizer.projector_lr_multiplier"),
-    "BYOL": (*_OF_PROJECTOR, *_OF_PREDICTOR, *_OF_TARGET, *MULTIPLIED_PARTS),
 }
 # the settings that apply to a method class only if its code uses them
-CLASS_SETTINGS = frozenset((*_USED_BY_HELPERS["BYOL"], "objective.tau_schedule", "objective.predictor_fit"))
+CLASS_SETTINGS = frozenset((*_OF_PROJECTOR, *_OF_PREDICTOR, *_OF_TARGET, *MULTIPLIED_PARTS, "objective.predictor_fit"))
 
 # These modules read no spec, except through the helpers above. Any other module may do so.
 _KNOWN_MODULES = ("harness.methods", "harness.models.encoder", "harness.specs.pretraining")
@@ -75,8 +74,7 @@ def _list_names(tree: ast.Module) -> set[str]:
 
 def _is_self_contained(tree: ast.Module, definition: ast.ClassDef) -> bool:
     """Return whether the file has all the code that may read the spec of its class."""
-    bases = {ast.unparse(base) for base in definition.bases}
-    if not bases or bases - {"Method", "BYOL"}:
+    if list(map(ast.unparse, definition.bases)) != ["Method"]:
         return False
     modules = _list_imported_modules(tree)
     return all(module in _KNOWN_MODULES or module.partition(".")[0] in _KNOWN_PACKAGES for module in modules)

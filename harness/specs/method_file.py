@@ -6,13 +6,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import Any, Literal, TypeGuard
+from typing import Any, TypeGuard
 
 from harness.core.custom_code import read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import display_path
-from harness.specs.bounds import NonNegativeInt
 from harness.specs.code_file import (
     CodeFileError,
     convert_literal,
@@ -21,7 +20,7 @@ from harness.specs.code_file import (
     read_literal,
     register_code,
 )
-from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
+from harness.specs.custom_method import METHOD_SETTINGS_KEY, MethodDecorator, range_limits
 from harness.specs.method_analysis import list_descriptive_settings, list_unused_settings
 
 # This number is part of the key of every run with a custom method. If the arguments that methods receive change, even
@@ -35,25 +34,6 @@ _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
 _PREDICTOR_MULTIPLIER = "optimizer.predictor_lr_multiplier"
 _Definition = ast.FunctionDef | ast.ClassDef
-
-
-@dataclass(frozen=True, kw_only=True)
-class _DecoratorArguments:
-    """The arguments of the decorator `harness.methods.method`."""
-
-    predictor: bool = False
-    target: Literal["ema", "constant", "stop_gradient", "online"] = "online"
-    recipe: dict[str, Any] | None = None
-    bounds: dict[str, Range] | None = None
-    loss_range: Range = (None, None)
-    requires: tuple[str, ...] = ()
-    symmetric: bool = True
-    extra_values: NonNegativeInt = 0
-
-    @property
-    def tensors(self) -> int:
-        """Return how many tensors the loss function gets."""
-        return 4 if self.predictor or self.target != "online" else 2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,7 +88,7 @@ def read_method(path: Path) -> MethodFile:
         tree = ast.parse(source)
         function, declared = _find_method(tree)
         _check_pins(function, declared)
-        settings = dict(_read_parameters(function, declared))
+        settings = dict(_read_parameters(function))
         _check_ranges(function, declared, settings)
     sha256 = register_code(source, path)
     objective = _list_objective_settings(function, declared, sha256)
@@ -116,6 +96,8 @@ def read_method(path: Path) -> MethodFile:
     where = f"{display_name}:{line}"
     recipe = {key: list(value) if isinstance(value, tuple) else value for key, value in (declared.recipe or {}).items()}
     note = str(recipe.pop("note", ""))
+    if declared.labels:  # BYOL's recipe includes the validation images
+        recipe.setdefault("data.split", "train")
     for key, value in recipe.items():
         if re.search(r"\.(ya?ml|py)\b", str(value)):
             problem = f"{where}: recipe: {key}: names a file, which would not be saved with the method"
@@ -142,7 +124,7 @@ def read_method(path: Path) -> MethodFile:
     )
 
 
-def _list_objective_settings(function: _Definition, declared: _DecoratorArguments, sha256: str) -> dict[str, Any]:
+def _list_objective_settings(function: _Definition, declared: MethodDecorator, sha256: str) -> dict[str, Any]:
     """Return the objective settings that a method's code and decorator determine."""
     return {
         "objective.name": "own",
@@ -153,6 +135,7 @@ def _list_objective_settings(function: _Definition, declared: _DecoratorArgument
             "bounds": declared.bounds or {},
             "loss_range": declared.loss_range,
             "is_class": isinstance(function, ast.ClassDef),
+            "labels": declared.labels,
             "symmetric": declared.symmetric,
             "extra_values": declared.extra_values,
         },
@@ -180,13 +163,13 @@ def check_required_packages(source: bytes, path: Path) -> None:
             raise ConfigError(f"{path}: requires {pin}, but {state} installed", f"run `pip install {pin}`")
 
 
-def _check_pins(function: _Definition, declared: _DecoratorArguments) -> None:
+def _check_pins(function: _Definition, declared: MethodDecorator) -> None:
     for pin in declared.requires:
         if not _PIN.fullmatch(pin):
             raise CodeFileError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
 
 
-def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
+def _find_method(tree: ast.Module) -> tuple[_Definition, MethodDecorator]:
     """Return the function or class with the decorator `@method(...)`, and the arguments of the decorator."""
     decorated = []
     for node in tree.body:
@@ -199,12 +182,12 @@ def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
     if call.args:
         raise CodeFileError(call, "@method takes only keyword arguments: predictor=..., target=...")
     arguments = {str(argument.arg): read_literal(argument.value) for argument in call.keywords}
-    declared = convert_literal(_DecoratorArguments, arguments, call, "")
-    if isinstance(function, ast.FunctionDef):  # these two decide which tensors a function gets
-        if missing := {"predictor", "target"} - arguments.keys():
-            raise CodeFileError(call, f"{min(missing)}: is missing")
-        if unfit := {"symmetric", "extra_values"} & arguments.keys():
-            raise CodeFileError(call, f"{min(unfit)}: applies only to a class")
+    declared = convert_literal(MethodDecorator, arguments, call, "")
+    gets_networks = isinstance(function, ast.FunctionDef) or "Siamese" in map(ast.unparse, function.bases)
+    if gets_networks and (missing := {"predictor", "target"} - arguments.keys()):
+        raise CodeFileError(call, f"{min(missing)}: is missing")
+    if isinstance(function, ast.FunctionDef) and (unfit := {"symmetric", "extra_values"} & arguments.keys()):
+        raise CodeFileError(call, f"{min(unfit)}: applies only to a class")
     return function, declared
 
 
@@ -212,35 +195,35 @@ def _is_method_decorator(node: ast.expr) -> TypeGuard[ast.Call]:
     return isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "method"
 
 
-def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
+def _read_parameters(function: _Definition) -> Iterator[tuple[str, Any]]:
     """Yield the name and default of each parameter that is a setting; a class has them in its `__init__`."""
     if isinstance(function, ast.ClassDef):
         methods = {part.name: part for part in function.body if isinstance(part, ast.FunctionDef)}
         if "__init__" not in methods:
-            if any(ast.unparse(base) != "Method" for base in function.bases):  # `__init__` is inherited, e.g. from BYOL
+            if any(ast.unparse(base) != "Method" for base in function.bases):  # `__init__` is inherited
                 return
             raise CodeFileError(function, f"{function.name} needs `def __init__(self, spec, encoder, ...)`")
         function = methods["__init__"]
         given = 3
         wanted = "the parameters self, spec and encoder"
     else:
-        given = declared.tensors
-        wanted = f"{given} parameters without default for the views"
+        given = 1
+        wanted = "the parameter batch"
     signature = function.args
     positional = [*signature.posonlyargs, *signature.args]
-    tensors = len(positional) - len(signature.defaults)
-    if tensors != given or None in signature.kw_defaults or signature.vararg or signature.kwarg:
+    required = len(positional) - len(signature.defaults)
+    if required != given or None in signature.kw_defaults or signature.vararg or signature.kwarg:
         problem = f"{function.name} must have {wanted}"
         raise CodeFileError(function, f"{problem}, followed only by settings with defaults")
     defaults = [node for node in (*signature.defaults, *signature.kw_defaults) if node is not None]
-    for parameter, default in zip([*positional[tensors:], *signature.kwonlyargs], defaults, strict=True):
+    for parameter, default in zip([*positional[given:], *signature.kwonlyargs], defaults, strict=True):
         kind = parameter.annotation.id if isinstance(parameter.annotation, ast.Name) else ""
         if kind not in _TYPES:
             raise CodeFileError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
         yield parameter.arg, convert_literal(_TYPES[kind], read_literal(default), parameter, parameter.arg)
 
 
-def _check_ranges(function: _Definition, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
+def _check_ranges(function: _Definition, declared: MethodDecorator, settings: dict[str, Any]) -> None:
     """Check that no range is empty, and that only numeric settings have bounds."""
     numbers = [name for name, default in settings.items() if type(default) in (int, float)]
     bounds = declared.bounds or {}

@@ -205,8 +205,12 @@ class ObjectiveSpec:
 
     @property
     def is_custom_class(self) -> bool:
-        """Whether the method is a custom module, which builds its networks itself."""
+        """Whether the method is a custom module, which may build networks of its own."""
         return self.method is not None and self.method.is_class
+
+    @property
+    def is_custom_with_labels(self) -> bool:
+        return self.method is not None and self.method.labels
 
     @property
     def learns_predictor(self) -> bool:
@@ -367,6 +371,11 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         return dataset_facts(self.data.dataset).images(self.data.split)
 
     @property
+    def classes(self) -> int:
+        """The number of classes in the dataset."""
+        return dataset_facts(self.data.dataset).classes
+
+    @property
     def updates(self) -> float:
         return self.schedule.epochs * self.images / self.schedule.batch_size
 
@@ -430,7 +439,8 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     def has_online_classifier(self) -> bool:
         """Whether an online linear probe is trained, for comparison with published runs that report its accuracy."""
         facts = dataset_facts(self.data.dataset)
-        return self.objective.name in ("bootstrap", "align") and facts.record == "class" and not facts.is_custom
+        has_byols_networks = self.objective.name != "supervised" and not self.objective.is_custom_class
+        return has_byols_networks and facts.record == "class" and not facts.is_custom
 
     @property
     def is_scored(self) -> bool:
@@ -471,7 +481,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         check_trainable(f"the encoder {self.model.encoder}", encoder.obstacle)
         projector = count_mlp_parameters((encoder.features, *self.model.projector))
         if self.objective.name == "supervised":
-            head = encoder.features * dataset_facts(self.data.dataset).classes
+            head = encoder.features * self.classes
         elif self.model.predictor:
             head = count_mlp_parameters((self.model.projector[-1], *self.model.predictor))
         else:

@@ -24,6 +24,8 @@ def check_pretrain(spec: PretrainSpec) -> None:
         _check_objective(spec)
         _check_target(spec.objective)
         _check_bounds(spec.objective)
+    if spec.objective.is_custom_with_labels:
+        _check_labels(spec.data)
     _check_optimizer(spec.optimizer)
     _check_schedule(spec.schedule)
 
@@ -42,13 +44,17 @@ def check_encoder(spec: PretrainSpec) -> None:
 
 
 def _check_further_views(spec: PretrainSpec) -> None:
+    if spec.objective.method is None:
+        problem = "this loss does not support multi-crop; use a custom method, such as dino, or other views"
+    elif spec.objective.predictor and not spec.objective.learns_predictor:
+        problem = "a predictor by least squares does not support multi-crop; use other views"
+    else:
+        return
     transform = spec.data.views.transform
-    if transform and sum(transform.crop_counts) > 2 and not spec.objective.is_custom_class:
-        problem = f"CROP_COUNTS declares {sum(transform.crop_counts)} views, but this loss does not support multi-crop"
-        raise StructureError("data.views", f"{problem}; use a method that is a class, such as dino")
+    if transform and sum(transform.crop_counts) > 2:
+        raise StructureError("data.views", f"CROP_COUNTS declares {sum(transform.crop_counts)} views, but {problem}")
     for name, views in spec.data.views.further.items():
-        if views.count and not spec.objective.is_custom_class:
-            problem = "this loss does not support multi-crop; use a method that is a class, or other views"
+        if views.count:
             raise StructureError(f"data.views.further.{name}", problem)
 
 
@@ -93,6 +99,15 @@ def _check_supervised(spec: PretrainSpec) -> None:
             raise StructureError(f"data.views.second.{name}", problem, f"data.views.first.{name}")
     if dataset_facts(spec.data.dataset).record != "class":
         raise StructureError("data.dataset", f"{spec.data.dataset} has no class labels for supervised training")
+
+
+def _check_labels(data: PretrainData) -> None:
+    if dataset_facts(data.dataset).record != "class":
+        problem = f"{data.dataset} has no class labels, which a method with labels=True needs"
+        raise StructureError("data.dataset", f"{problem}; use images with one class each")
+    if data.split != "train":
+        problem = "a method with labels=True must not see the labels of the validation images"
+        raise StructureError("data.split", f"{problem}; set it to train")
 
 
 def _check_bounds(objective: ObjectiveSpec) -> None:

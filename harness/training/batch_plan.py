@@ -70,10 +70,14 @@ class BatchPlan:
         """The position of this process's first image within its group."""
         return (self.rank % self.ranks_per_group) * self.microbatch
 
+    @property
+    def first_group(self) -> int:
+        """The number of the first group of images on which this process works."""
+        return self.rank // self.ranks_per_group * self.groups_per_rank
+
     @cached_property
     def _within_update(self) -> np.ndarray:
-        first_group = self.rank // self.ranks_per_group * self.groups_per_rank
-        groups = np.arange(first_group, first_group + self.groups_per_rank, dtype=np.int64)
+        groups = np.arange(self.first_group, self.first_group + self.groups_per_rank, dtype=np.int64)
         return (groups[:, None] * self.bn_batch_size + self.offset + np.arange(self.microbatch)).reshape(-1)
 
     def positions(self, first: int, stop: int) -> np.ndarray:

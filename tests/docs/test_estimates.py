@@ -115,11 +115,11 @@ def test_the_walkthrough_quotes_the_times_of_its_sweeps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = read_page("docs/walkthrough.md")
-    (method,) = re.findall(r"^# power_byol.py\n.+?(?=```)", page, re.MULTILINE | re.DOTALL)
+    (method,) = re.findall(r"^# uniform_byol.py\n.+?(?=```)", page, re.MULTILINE | re.DOTALL)
     pilot, on_a_gpu = re.findall(r"^harness (sweep .+)", page, re.MULTILINE)
     (images,) = re.findall(r"On ([\d,]+) images", page)
     monkeypatch.chdir(tmp_path)
-    Path("power_byol.py").write_text(method)
+    Path("uniform_byol.py").write_text(method)
     for number in range(int(images.replace(",", ""))):
         write_file(Path(f"birds/class{number % 2}/{number}.jpg"), encode_jpeg(generate_picture(number % 2, number)))
     check_quote(Quote("docs/walkthrough.md", "time: {} on one RTX 4090", on_a_gpu), capsys)

@@ -103,7 +103,7 @@ def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch) -> Non
         blocks[language] += block.splitlines() if language == "bash" else [block]
     (method, loading), (latex,) = blocks["python"], blocks["latex"]
     pilot, report, prepare, plan, export = (split_command(command)[1:] for command in blocks["bash"])
-    Path("power_byol.py").write_text(method)
+    Path("uniform_byol.py").write_text(method)
     assert main([word.replace("epochs=8", "epochs=2") for word in pilot]) == 0
     assert main(report) == 0
     assert main(plan) == 0  # test_estimates.py compares its time with the page
@@ -118,7 +118,7 @@ def test_the_walkthrough_can_be_followed(monkeypatch: pytest.MonkeyPatch) -> Non
         assert main([*sweep, *SHORT_RESNET18, "--submit", "--gpus", "1", "--time", "1:00:00"]) == 0
         assert (slurm.folder / "queued").exists()
     (slurm.folder / "queued").unlink()
-    assert main(["run", "big", "--cell", "power_byol*"]) == 0
+    assert main(["run", "big", "--cell", "uniform_byol*"]) == 0
     assert main(export) == 0
     exec(loading, {})
 

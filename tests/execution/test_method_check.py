@@ -22,6 +22,7 @@ from tests.support.runs.custom_methods import (
     custom_method_spec,
     example_spec,
     with_tiny_vit,
+    write_documented_method,
     write_module_method,
 )
 
@@ -257,6 +258,78 @@ def test_a_missing_gather_is_found_in_a_loss_that_needs_more_images(
     path = write_module_method(tmp_path, loss=f"z.topk(5, dim=0); {loss}")
     with pytest.raises(MethodRefusedError) if is_refused else nullcontext():
         method_check.check_shared_batch(custom_method_spec(path, update=16, statistics=16), path, runs, pytest.fail)
+
+
+@pytest.mark.parametrize("queue", [16, 65536])
+@pytest.mark.parametrize(("keys", "is_refused"), [("z", True), ("self.gather(z)", False)])
+def test_a_search_for_neighbours_must_gather(
+    keys: str, is_refused: bool, queue: int, runs: RunsFolder, tmp_path: Path
+) -> None:
+    """Check Mean Shift, whose queue of random vectors hides that the other process's images are missing."""
+    init = f"self.register_buffer('queue', torch.nn.functional.normalize(torch.randn({queue}, 4)))"
+    search = f"bank = torch.cat([{keys}, self.queue]); z = bank[(z @ bank.T).topk(5).indices] - z[:, None].flip(2)"
+    path = write_module_method(tmp_path, init, f"z = torch.nn.functional.normalize(z); {search}")
+    with pytest.raises(MethodRefusedError) if is_refused else nullcontext():
+        method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+
+
+def test_the_documented_mean_shift_passes_both_checks(runs: RunsFolder, tmp_path: Path) -> None:
+    path = write_documented_method("docs/methods.md", "mean_shift.py", tmp_path)
+    check(path)
+    method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+
+
+def test_a_method_with_labels_gets_them_in_both_checks(runs: RunsFolder, tmp_path: Path) -> None:
+    """Check a loss over the pairs of one class, which lacks a `gather`."""
+    path = write_module_method(tmp_path, loss="z = (views[2][:, None] == views[2]).to(z.dtype) @ z")
+    path.write_text(path.read_text().replace("@method()", "@method(labels=True)"))
+    check(path)
+    with raises_naming(MethodRefusedError, "self.gather"):
+        method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+
+
+REGULARISED = """import torch
+from harness.methods import method, regression_loss
+
+@method(predictor=True, target="ema")
+def mine(batch, lam: {}):
+    (p1, p2), (t1, t2), z = batch.predictions, batch.targets, batch.projections[0]
+    byol = regression_loss(p1, t2) + regression_loss(p2, t1)
+    return {}
+"""
+
+
+@pytest.mark.parametrize(
+    ("declared", "loss", "is_dead"),
+    [
+        ("float = 10", "byol + lam * t1.std()", True),
+        ("float = 0", "byol + lam * t1.std()", True),
+        ("int = 10", "byol + lam * max(0, batch.progress - 0.7) * t1.std()", True),
+        ("bool = True", "byol + lam * t1.std()", True),
+        ("float = 100", "byol + torch.relu(lam - z.std())", True),
+        ("float = 0", "byol + lam * z.std()", False),
+        ("float = 1e-5", "byol + lam * z.std()", False),
+        ("float = 1", "byol + lam * batch.progress * z.std()", False),
+        ("float = 1", "byol + lam * max(0, batch.progress - 0.7) * z.std()", False),
+        ("float = 1", "byol + 0 * (z / lam).std()", False),
+        ("int = 2", "byol + z.std() / (lam - 1 or None)", False),
+    ],
+)
+def test_a_setting_that_changes_no_gradient_gets_a_remark_each_time(
+    declared: str, loss: str, is_dead: bool, runs: RunsFolder, tmp_path: Path
+) -> None:
+    path = tmp_path / "mine.py"
+    path.write_text(REGULARISED.format(declared, loss))
+    remarks: list[str] = []
+    for _ in range(2):
+        method_check.check_at_first_use(custom_method_spec(path), path, runs, remarks.append)
+    assert [mentions(remark, "lam") for remark in remarks] == [True, True] * is_dead
+
+
+def test_a_setting_that_acts_after_the_update_gets_no_remark(tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, "self.rate = rate", after="self.centre += self.rate * self.collect('z')[0]")
+    path.write_text(path.read_text().replace("spec, encoder)", "spec, encoder, rate: float = 0.1)"))
+    check(path)
 
 
 def test_a_loss_that_is_no_number_is_not_passed_in_silence(runs: RunsFolder, tmp_path: Path) -> None:

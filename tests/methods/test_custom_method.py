@@ -4,6 +4,7 @@ import copy
 import math
 import re
 from dataclasses import replace
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Literal
@@ -18,9 +19,8 @@ from harness.methods.catalogue import build_method
 from harness.planning.cost import read_network_costs
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support import CHECKOUT
 from tests.support.messages import raises_naming
-from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec, write_documented_method
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"
@@ -28,8 +28,9 @@ HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=Fals
 
 def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
     """Return the loss of a method for the projections of two views."""
-    views = first.requires_grad_(), second
-    return build_method(custom_method_spec(path), 0, path).compare(*views, *views)
+    method = build_method(custom_method_spec(path), 0, path)
+    method.run_network = lambda _network, *views: [(view, view) for view in views]  # each view is its own projection
+    return method.loss(first.requires_grad_(), second)[0]
 
 
 def assert_one_line_about_mine(error: BaseException) -> None:
@@ -64,15 +65,6 @@ def test_barlow_twins_equals_its_formula() -> None:
 
 
 @pytest.mark.usefixtures("float64")
-def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
-    path = tmp_path / "barlow_twins.py"
-    path.write_text((CHECKOUT / "docs" / "methods.md").read_text().partition("```python\n")[2].partition("```")[0])
-    first, second = torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
-    losses = [loss_of(one, first, second) for one in (path, EXAMPLE_METHODS["barlow_twins"])]
-    torch.testing.assert_close(0.024 * losses[0], losses[1])
-
-
-@pytest.mark.usefixtures("float64")
 def test_vicreg_equals_its_formula() -> None:
     """Compare the example with Equations 1 to 4 of the VICReg paper, computed in loops.
 
@@ -96,8 +88,9 @@ def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
         "from torch.nn.functional import cosine_similarity\n"
         "from harness.methods import method\n"
         "@method(predictor=True, target='ema')\n"
-        "def byol(p1, p2, z1, z2, scale: float = 2.0):\n"
-        "    return scale * (2 - cosine_similarity(p1, z2).mean() - cosine_similarity(p2, z1).mean())\n"
+        "def byol(batch, scale: float = 2.0):\n"
+        "    (p1, p2), (t1, t2) = batch.predictions, batch.targets\n"
+        "    return scale * (2 - cosine_similarity(p1, t2).mean() - cosine_similarity(p2, t1).mean())\n"
     )
     results = []
     for spec in (pretrain_spec(BYOL), custom_method_spec(path)):
@@ -111,17 +104,25 @@ def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
     ("result", "named"),
     [
         ("first", ["(4, 3)", "cpu"]),
-        ("first.detach().sum()", ["()", "cpu"]),
+        ("first.detach().sum()", ["batch.projections"]),
+        ("{}", ["batch.projections"]),
+        ("first.sum(), {'term': first.sum()}", ["tuple"]),
+        ("{'good': first.sum(), 'wide': first}", ["wide", "(4, 3)"]),
+        ("{'good': first.sum(), 'number': 1.0}", ["number", "float"]),
+        ("{'two words': first.sum()}", ["two words"]),
+        ("batch.labels", [6, "labels=True"]),
+        ("batch.keep(keys=torch.cat(batch.projections))", [6, "keys", 8]),
         ("first.sum().to('meta')", ["()", "cpu", "meta"]),
         ("1.0", ["float"]),
-        ("helper(first)", [5, "return helper(first)", 7, "return torch.mm(x, x)", "RuntimeError", "mat1 and mat2"]),
+        ("helper(first)", [6, "return helper(first)", 8, "return torch.mm(x, x)", "RuntimeError", "mat1 and mat2"]),
     ],
 )
 @pytest.mark.usefixtures("float64")
 def test_mistakes_at_run_time_name_the_file(result: str, named: list, tmp_path: Path) -> None:
     """Check that an error in a method names only the lines of its file, and that a wrong result is one sentence."""
     path = tmp_path / "mine.py"
-    path.write_text(f"{HEAD}def mine(first, second):\n    return {result}\ndef helper(x):\n    return torch.mm(x, x)\n")
+    function = f"def mine(batch):\n    first = batch.projections[0]\n    return {result}\n"
+    path.write_text(f"{HEAD}{function}def helper(x):\n    return torch.mm(x, x)\n")
     spec = custom_method_spec(path)
     method = build_method(replace(spec, model=replace(spec.model, projector=(8, 3))), 0, path)
     with raises_naming(ConfigError, *named) as raised:
@@ -132,7 +133,7 @@ def test_mistakes_at_run_time_name_the_file(result: str, named: list, tmp_path: 
 @pytest.mark.usefixtures("float64")
 def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
-    path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
+    path.write_text(f"{HEAD}def mine(batch): ...\ntorch.nn.Dropout(2)\n")
     with raises_naming(ConfigError, 5, "torch.nn.Dropout(2)", "ValueError", "dropout probability") as raised:
         build_method(custom_method_spec(path), 0, path)
     assert_one_line_about_mine(raised.value)
@@ -141,7 +142,8 @@ def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
 def importing_yaml(folder: Path, pin: str) -> Path:
     """Write a method that imports a module whose package has another name, PyYAML."""
     head = HEAD.replace("'online'", f"'online', requires=({pin!r},)")
-    (folder / "mine.py").write_text(f"import yaml\n{head}def mine(a, b):\n    return a.sum() * yaml.safe_load('2')\n")
+    function = "def mine(batch):\n    return batch.projections[0].sum() * yaml.safe_load('2')\n"
+    (folder / "mine.py").write_text(f"import yaml\n{head}{function}")
     return folder / "mine.py"
 
 
@@ -193,14 +195,14 @@ def write(folder: Path, setup: str = "", result: str = "self.weight * distance")
 
 
 @pytest.mark.usefixtures("float64")
-def test_a_bare_loss_gets_the_outputs_of_the_curves(tmp_path: Path) -> None:
+def test_a_bare_loss_gets_representations_but_no_projections(tmp_path: Path) -> None:
     """Check that a module needs to return only its loss, also if both views pass in one batch."""
     state = start(write(tmp_path))
     views = noise_views(8)
     expected = copy.deepcopy(state.method.encoder)(views[0])
     for one in (state.copy(), state):
         outputs = train_step(one, [views])[1]
-        torch.testing.assert_close(outputs, {"representations": expected, "projections": expected})
+        torch.testing.assert_close(outputs, {"representations": expected})
         state.join_views()
     assert not state.method.encoder._forward_hooks
 
@@ -271,23 +273,24 @@ def test_a_loss_that_cannot_be_called_is_a_mistake_of_the_file(signature: str, n
 
 
 @pytest.mark.usefixtures("float64")
-def test_the_documented_module_trains(tmp_path: Path) -> None:
-    """Check that the class in docs/methods.md is a valid method, whose centre moves and whose term is reported."""
-    text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# centred.py\n")[2].partition("```")[0]
-    (tmp_path / "centred.py").write_text(text)
-    state = start(tmp_path / "centred.py")
-    assert state.last_update_metrics(train_step(state, [noise_views(8)])[0])["term_length"] > 0
-    assert state.method.centre.any()
-
-
-@pytest.mark.usefixtures("float64")
-def test_the_documented_subclass_of_byol_learns_its_parameter(tmp_path: Path) -> None:
-    text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# weighted_byol.py\n")[2].partition("```")[0]
-    (tmp_path / "weighted_byol.py").write_text(text)
-    state = start(tmp_path / "weighted_byol.py")
-    for _ in range(3):
-        outputs = train_step(state, [noise_views(8)])[0]
-    assert state.last_update_metrics(outputs)["term_weight"] < 1
+def test_the_documented_mean_shift_equals_its_algorithm(tmp_path: Path) -> None:
+    """Compare two updates with the Mean Shift paper, in loops; the second finds neighbours from the first."""
+    state = start(write_documented_method("docs/methods.md", "mean_shift.py", tmp_path))
+    method = state.method
+    method.queue = method.queue[:12].clone()
+    queue = list(method.queue.clone())
+    for step in range(2):
+        views = noise_views(8, step)
+        with torch.no_grad():
+            predictions = method.predictor(method.online(views[0])[1])
+            targets = method.target(views[1])
+        expected = 0.0
+        for prediction, target in zip(predictions, targets, strict=True):
+            nearest = sorted([*targets, *queue], key=partial(cosine, target))[-5:]
+            expected += sum(2 - 2 * cosine(prediction, neighbour) for neighbour in nearest) / (5 * 8)
+        assert train_step(state, [views])[0].item() == pytest.approx(expected, rel=1e-10)
+        queue = [*targets, *queue][:12]
+    assert method.target.updates == 2
 
 
 @pytest.mark.parametrize("name", ["moco", "simsiam"])

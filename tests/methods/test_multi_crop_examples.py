@@ -3,6 +3,7 @@
 import copy
 from dataclasses import asdict, replace
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -63,22 +64,31 @@ def project(lejepa: Any, views: tuple[Tensor, ...]) -> Tensor:
     return torch.stack([lejepa.online(view)[1].detach() for view in views])
 
 
+def compute_lejepa(lejepa: Any, views: tuple[Tensor, ...]) -> tuple[Tensor, Tensor]:
+    """Return the loss, and the unit vectors along the random directions that it has drawn."""
+    drawn = []
+    randn = torch.randn
+    with patch("torch.randn", lambda *size, **how: drawn.append(randn(*size, **how)) or drawn[-1]):
+        loss = lejepa.loss(*views)[0].detach()
+    (noise,) = drawn
+    return loss, noise / noise.norm(dim=0)
+
+
 def test_lejepa_is_its_algorithm_2() -> None:
     """Check both terms, with the characteristic function in complex numbers and the integral over both signs."""
     state, views = start("lejepa")
     lejepa: Any = state.method
     projections = project(lejepa, views)
     z = projections.numpy()
-    directions = lejepa.draw_directions(projections).numpy()
-    np.testing.assert_allclose(np.linalg.norm(directions, axis=0), 1)
+    loss, directions = compute_lejepa(lejepa, views)
     t = np.linspace(-3, 3, 33)
     phi = np.exp(-(t**2) / 2)
-    errors = abs(np.exp(1j * (z @ directions)[..., None] * t).mean(1) - phi) ** 2 * phi
+    errors = abs(np.exp(1j * (z @ directions.numpy())[..., None] * t).mean(1) - phi) ** 2 * phi
     sigreg = IMAGES * ((errors[..., 1:] + errors[..., :-1]) / 2 * np.diff(t)).sum(-1).mean()
     expected = 0.95 * ((z - z[:2].mean(0)) ** 2).mean() + 0.05 * sigreg
-    assert float(lejepa.loss(*views)[0].detach()) == pytest.approx(expected, rel=1e-10)
+    assert float(loss) == pytest.approx(expected, rel=1e-10)
     lejepa.step += 1
-    assert not np.allclose(lejepa.draw_directions(projections), directions)
+    assert not np.allclose(compute_lejepa(lejepa, views)[1], directions)
 
 
 @pytest.mark.slow
@@ -97,7 +107,8 @@ def test_losses_are_those_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
     state, views = start("lejepa")
     lejepa: Any = state.method
     projections = project(lejepa, views)
+    loss, directions = compute_lejepa(lejepa, views)
     theirs = lightly.LeJEPALoss()
-    monkeypatch.setattr(theirs.sigreg, "_generate_unit_vectors", lambda *_: lejepa.draw_directions(projections))
+    monkeypatch.setattr(theirs.sigreg, "_generate_unit_vectors", lambda *_: directions)
     expected = theirs(global_proj=projections[:2], local_proj=projections[2:])
-    torch.testing.assert_close(lejepa.loss(*views)[0].detach(), expected, rtol=1e-6, atol=0)
+    torch.testing.assert_close(loss, expected, rtol=1e-6, atol=0)

@@ -167,7 +167,7 @@ def test_only_pretraining_accepts_a_transform() -> None:
     with raises_naming(harness.ConfigError, "evaluate.data.view"):
         harness.Study("byol", set={"evaluate.data.view": "mine.py"}).plan()
     decorator = '@method(predictor=False, target="online", recipe={"data.views": "mine.py"})'
-    Path("loss.py").write_text(f"{decorator}\ndef loss(first, second): ...")
+    Path("loss.py").write_text(f"{decorator}\ndef loss(batch): ...")
     with raises_naming(harness.ConfigError, "loss.py:1", "data.views=mine.py"):
         plan_runs("loss.py")
 

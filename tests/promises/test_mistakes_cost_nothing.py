@@ -18,8 +18,8 @@ METHOD = """from harness.methods import method
 
 
 @method(predictor=False, target="online")
-def mine(first, second):
-    return (first - secnod).square().mean()
+def mine(batch):
+    return (batch.projections[0] - secnod).square().mean()
 """
 
 

@@ -41,7 +41,7 @@ def test_an_edited_method_is_trained_again_and_no_other() -> None:
     command = ["--method", "mine.py", "--method", "simclr", *SHORT]
     run_here(*command)
     assert list_missing_runs(*command) == []
-    edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
+    edit_file(Path("mine.py"), "errors.sum() - diagonal", "errors.sum() + diagonal")
     assert list_missing_runs(*command) == [("knn", "mine"), ("pretrain", "mine")]
 
 
@@ -208,7 +208,7 @@ def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixtu
     command = ["--method", "mine.py", *SHORT, "--set", "model.weights=net.py", "--name", "own"]
     run_here(*command)
     assert main(["explain", "own:mine", "--details"]) == 0
-    edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
+    edit_file(Path("mine.py"), "errors.sum() - diagonal", "errors.sum() + diagonal")
     assert main(["plan", *command]) == 2
     assert main(["plan", *command, "--replace"]) == 0
     assert main(["report", "5b", "--set", "model.weights=net.py"]) == 0
@@ -239,5 +239,5 @@ def test_every_use_of_an_encoder_warns_of_an_edited_method(capsys: pytest.Captur
         return warned
 
     assert find_warned_uses() == set()
-    edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
+    edit_file(Path("mine.py"), "errors.sum() - diagonal", "errors.sum() + diagonal")
     assert find_warned_uses() == {"export", "import", "load_encoder", "load_method"}

@@ -41,8 +41,9 @@ METHOD = """from harness.methods import method
 import settings
 
 @method(predictor=True, target="ema")
-def mine(p1, p2, z1, z2):
-    return settings.WEIGHT * ((p1 - z2).square().mean() + (p2 - z1).square().mean())
+def mine(batch):
+    (p1, p2), (t1, t2) = batch.predictions, batch.targets
+    return settings.WEIGHT * ((p1 - t2).square().mean() + (p2 - t1).square().mean())
 """
 LOCAL_NEGATIVES = """import torch
 from torch.nn import functional as F

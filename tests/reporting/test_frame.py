@@ -111,7 +111,7 @@ def test_the_results_of_all_tables_come_without_a_warning_from_pandas() -> None:
 def test_a_swept_setting_of_a_method_never_replaces_another_column() -> None:
     Path("mine.py").write_text(
         "from harness.methods import method\n@method(predictor=False, target='online')\n"
-        "def mine(first, second, var_weight: float = 1.0, value: float = 1.0): return var_weight * value\n"
+        "def mine(batch, var_weight: float = 1.0, value: float = 1.0): return var_weight * value\n"
     )
     frame = harness.results("mine.py", grid={"var_weight": [1, 25], "value": [3]})
     assert set(frame.groupby(["var_weight", "objective.settings.value"])["cell"].first().index) == {(1, 3), (25, 3)}

@@ -34,7 +34,8 @@ from harness.methods import method
 open("executed", "w").close()
 
 @method(predictor=False, target="online")
-def theirs(first, second):
+def theirs(batch):
+    first, second = batch.projections
     return (first - second).square().mean()
 """
 CUSTOM_DATASET = asdict(dataset_facts("digits")) | {"split_id": "content-0"}
@@ -195,7 +196,7 @@ NAMES_IN_LATEX = {
 @pytest.mark.parametrize("place", NAMES_IN_LATEX)
 def test_a_name_cannot_be_a_latex_command(place: str) -> None:
     """The names of metrics and cells are keys in NAME.numbers.tex, where they cannot be escaped."""
-    code = METHOD.replace("first, second)", "first, second, *, NAME: float = 0.5)").replace("return", "return NAME *")
+    code = METHOD.replace("(batch)", "(batch, *, NAME: float = 0.5)").replace("return", "return NAME *")
     Path("private.py").write_text(code)
 
     def report(name: str) -> object:

@@ -24,7 +24,7 @@ from tests.support.tiers import soak_except
 
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
-WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(a, b, weight: float = 1): ...\n"
+WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(batch, weight: float = 1): ...\n"
 
 
 def read(tmp_path: Path, text: str) -> dict[str, object]:
@@ -40,7 +40,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     text = (
         f"import os\nimport torch.nn.functional as F\n{HEAD}os._exit(1)\n"
         "@method(target='ema', predictor=True)\n"
-        "def mine(p1, p2, z1, z2, a: float = 1, *, b: int = -2, c: bool = True, d: str = 'x'): ...\n"
+        "def mine(batch, a: float = 1, *, b: int = -2, c: bool = True, d: str = 'x'): ...\n"
     )
     found = read(tmp_path, text)
     assert found["objective.settings"] == {"a": 1.0, "b": -2, "c": True, "d": "x"}
@@ -59,15 +59,16 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     [
         ("def f(:", 1, ["invalid syntax"]),
         ("x = 1", 1, ["@method", 0]),
-        (f"{HEAD}@method(False, 'online')\ndef f(a, b): ...", 2, ["@method", "predictor=", "target="]),
-        (f"{HEAD}@method(predictor=False)\ndef f(a, b): ...", 2, ["target"]),
-        (f"{HEAD}@method(predictor=maybe, target='ema')\ndef f(a): ...", 2, ["maybe"]),
-        (f"{HEAD}@method(predictor=False, target='none')\ndef f(a): ...", 2, ["target", "none", "ema"]),
-        (f"{HEAD}@method(predictor=True, target='ema')\ndef f(a, b): ...", 3, ["f", 4]),
-        (f"{ONLINE}def f(a, b, **rest): ...", 3, ["f", 2]),
-        (f"{ONLINE}def f(a, b, weight=1.0): ...", 3, ["weight", "bool", "int", "float", "str"]),
-        (f"{ONLINE}def f(a, b, n: int = 1.5): ...", 3, ["n", 1.5]),
-        (f"{ONLINE}def f(a, b, x: float = 2 ** 3): ...", 3, ["2 ** 3"]),
+        (f"{HEAD}@method(False, 'online')\ndef f(batch): ...", 2, ["@method", "predictor=", "target="]),
+        (f"{HEAD}@method(predictor=False)\ndef f(batch): ...", 2, ["target"]),
+        (f"{HEAD}@method(predictor=maybe, target='ema')\ndef f(batch): ...", 2, ["maybe"]),
+        (f"{HEAD}@method(predictor=False, target='none')\ndef f(batch): ...", 2, ["target", "none", "ema"]),
+        (f"{HEAD}@method(predictor=True, target='ema')\ndef f(p1, p2, z1, z2): ...", 3, ["f", "batch"]),
+        (f"{HEAD}@method(predictor=True)\nclass M(Siamese): ...", 2, ["target"]),
+        (f"{ONLINE}def f(batch, **rest): ...", 3, ["f", "batch"]),
+        (f"{ONLINE}def f(batch, weight=1.0): ...", 3, ["weight", "bool", "int", "float", "str"]),
+        (f"{ONLINE}def f(batch, n: int = 1.5): ...", 3, ["n", 1.5]),
+        (f"{ONLINE}def f(batch, x: float = 2 ** 3): ...", 3, ["2 ** 3"]),
         (WITH.format("bounds={'weigth': (0, 1)}"), 3, ["weigth", "weight"]),
         (WITH.format("loss_range=(1, 0)"), 3, ["(1.0, 0.0)"]),
         (WITH.format("requires=('einops>=0.8',)"), 3, ["einops>=0.8"]),
@@ -248,10 +249,11 @@ def test_a_class_keeps_a_decay_rate_of_one() -> None:
     assert pretrainings("moco", "laptop", "--set", "objective.tau_base=1")[0].objective.tau_base == 1
 
 
-def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a loss function with multi-crop is rejected before training."""
-    options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino"]
-    assert main(["plan", "byol_r50_300ep", *options]) == 2
+def test_a_function_gets_further_views_unless_its_predictor_is_solved(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("mine.py").write_text(f"{HEAD}@method(predictor=True, target='ema')\ndef mine(batch): ...")
+    command = ["plan", "mine.py", "--set", "data.views=dino"]
+    assert main(command) == 0
+    assert main([*command, "--set", "predictor_fit=least_squares"]) == 2
     assert mentions(capsys.readouterr().err, "data.views.further.local")
 
 

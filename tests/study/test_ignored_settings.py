@@ -111,18 +111,19 @@ def test_a_class_that_may_read_a_setting_gets_it(init: str) -> None:
     assert spec.model.projector == (8, 8)
 
 
-def test_a_subclass_of_byol_has_the_settings_that_byol_reads() -> None:
-    header = "from harness.methods import BYOL, method\n@method(predictor=True, target='ema')\n"
-    Path("mine.py").write_text(f"{header}class Mine(BYOL): ...")
-    expand("mine.py", set={"tau": 0.5, "target_start": "random", "head_bias": True, MULTIPLIER: 2})
-    with raises_naming(ConfigError, "objective.tau_schedule"):
-        expand("mine.py", set={"tau_schedule": "constant"})
+def test_a_subclass_of_siamese_has_the_settings_of_byols_networks() -> None:
+    header = "from harness.methods import Siamese, method\n@method(predictor=True, target='ema')\n"
+    Path("mine.py").write_text(f"{header}class Mine(Siamese): ...")
+    settings = {"tau": 0.5, "tau_schedule": "constant", "target_start": "random", "head_bias": True, MULTIPLIER: 2}
+    spec = expand("mine.py", set=settings).cells[0].pretraining
+    assert spec is not None
+    assert (spec.objective.tau_schedule, spec.model.target_start) == ("constant", "random")
 
 
 def test_a_parameter_that_a_loss_function_never_uses_is_refused() -> None:
     header = "from harness.methods import method\n@method(predictor=False, target='online')\n"
     Path("mine.py").write_text(
-        f"{header}def mine(a, b, used: float = 1, spare: float = 1): return used * (a - b).sum()"
+        f"{header}def mine(batch, used: float = 1, spare: float = 1): return used * batch.projections[0].sum()"
     )
     expand("mine.py", set={"used": 2})
     with raises_naming(ConfigError, "objective.settings.spare"):
@@ -211,7 +212,7 @@ def test_the_method_check_accepts_a_late_read_and_only_warns_in_a_comparison(
         ("byol", "moco", "model.head_bias", [True, False]),
         ("byol", "moco", MULTIPLIER, [2, 10]),
         ("byol", "lejepa", "objective.tau_schedule", ["constant", "cosine"]),
-        ("byol", "simsiam", "objective.predictor_fit", ["least_squares", "learned"]),
+        ("byol", "moco", "objective.predictor_fit", ["least_squares", "learned"]),
         ("byol", "simsiam", "optimizer.trust_coefficient", [0.01, 0.02]),
         ("byol", "simclr", "objective.normalization", ["layer", "none"]),
         ("byol", "raft", "objective.normalization", ["layer", "none"]),

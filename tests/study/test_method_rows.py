@@ -41,7 +41,7 @@ def _write_method(path: Path, recipe: dict[str, object] | None = None) -> str:
     arguments = f", recipe={recipe!r}" if recipe else ""
     path.write_text(
         f'from harness.methods import method\n\n@method(predictor=False, target="online"{arguments})\n'
-        "def loss(first, second):\n    return (first - second).square().mean()\n"
+        "def loss(batch):\n    first, second = batch.projections\n    return (first - second).square().mean()\n"
     )
     return str(path)
 

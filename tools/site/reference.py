@@ -90,8 +90,8 @@ def describe_python() -> Iterator[str]:
     for module in (harness, harness.methods):
         yield f"## {module.__name__}\n"
         for name in module.__all__:
-            directive = "autoclass" if isinstance(getattr(module, name), type) else "autofunction"
-            options = [":members:"] if name in ("Study", "Method", "MovingAverage") else []
+            directive = "autoclass" if name[0].isupper() else "autofunction"
+            options = [":members:"] if name in ("Study", "Batch", "Siamese", "Method", "MovingAverage") else []
             yield show(directive, f"{module.__name__}.{name}", *options)
     yield "## Returned values\n"
     yield show("autoclass", "harness.study.report.Report()")

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import title_dataset, title_settings, value_to_label
 from harness.config.settings.layers import BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX
@@ -69,6 +70,18 @@ def describe_methods(table_spec: TableSpec) -> Iterator[str]:
             parts.append(f"custom linear probe ({probe})")
         if parts:
             yield escape_controls(f"{name}: {'; '.join(parts)}.")
+
+
+def describe_label_use(table_spec: TableSpec) -> list[str]:
+    """Return a sentence that names the rows whose encoder a custom method has trained with labels, if any."""
+    rows = dict.fromkeys(cell.labels.row for cell in table_spec.cells if _has_seen_labels(cell))
+    return [escape_controls(f"Pretrained with labels: {join_words(rows)}.")] if rows else []
+
+
+def _has_seen_labels(cell: Cell) -> bool:
+    if cell.declared.imported:
+        return "labels" in read_description(cell.declared.imported).source
+    return cell.pretraining is not None and cell.pretraining.objective.is_custom_with_labels
 
 
 def _describe_probe(cells: Sequence[Cell]) -> str:

@@ -105,8 +105,11 @@ def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> 
 
 def _describe_method_row(row: _CustomRow, fixed: Sequence[str]) -> _CustomRow:
     method = read_method_settings(Path(row.reference))
-    allowed = {key: value for key, value in method.recipe.items() if key not in fixed}
-    return replace(row, method=replace(method, recipe=allowed), recipe=allowed, chosen=tuple(method.recipe))
+    # not even a table may give the labels of the validation images to a method
+    kept = {"data.split"} if method.objective["objective.method"].get("labels") else set()
+    allowed = {key: value for key, value in method.recipe.items() if key in kept or key not in fixed}
+    chosen = tuple(key for key in method.recipe if key not in kept)
+    return replace(row, method=replace(method, recipe=allowed), recipe=allowed, chosen=chosen)
 
 
 def _describe_recipe_row(row: _CustomRow, fixed: tuple[str, ...], experiment: Experiment) -> _CustomRow:

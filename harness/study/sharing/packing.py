@@ -77,8 +77,9 @@ def _describe_encoder(copies: FileCopies, key: str, encoder: str) -> str:
         return encoder
     described = read_description(name)
     source = {"file": described.source.get("file", "")}
-    if "epoch" in described.source:  # needed to select the best snapshot in a report from these results
-        source["epoch"] = described.source["epoch"]
+    for entry in ("epoch", "labels"):  # a report from these results selects the best snapshot, and mentions labels
+        if entry in described.source:
+            source[entry] = described.source[entry]
     if described.run_key:  # so that the notes do not attribute the encoder to another project
         source["origin"] = "run"
     public = {"title": described.title, "source": source}

@@ -5,6 +5,7 @@ import sys
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -39,9 +40,9 @@ NET = Path("own/net.py")
 VALUES = Path("editable/mylab/deep/values.py")
 METHOD = """from harness.methods import method
 @method(predictor=False, target="online")
-def mine(first, second):
+def mine(batch):
     {}
-    return first.sum() * {}
+    return batch.projections[0].sum() * {}
 """
 ENCODER = """import torch
 import mylab
@@ -81,7 +82,7 @@ def test_one_process_executes_two_versions_of_a_method() -> None:
     specs.append(custom_method_spec(MINE))
     delete_sources()
     methods = [build_method(spec, 0, runs.run_folder(write_spec(runs, spec)) / METHOD_COPY_NAME) for spec in specs]
-    assert [one.compare(*torch.ones(4, 1, 1, requires_grad=True)).item() for one in methods] == [2, 3]
+    assert [one.terms(SimpleNamespace(projections=torch.ones(2, 1))).item() for one in methods] == [2, 3]
     assert not {"mylab", "utils"} & sys.modules.keys()
 
 
@@ -157,15 +158,6 @@ def test_state_in_a_module_is_named() -> None:
     Path("own/utils.py").write_text("QUEUE = []\n")
     with raises_naming(MethodRefusedError, "QUEUE", "utils.py"):
         check_method(custom_method_spec(MINE), MINE, read_site().store, pytest.fail)
-
-
-def test_byol_can_be_subclassed() -> None:
-    MINE.write_text(
-        "from harness.methods import method\nfrom harness.methods.byol import BYOL\n"
-        "@method(predictor=True, target='ema')\nclass Mine(BYOL):\n"
-        "    def loss(self, one, other):\n        return super().loss(other, one)\n"
-    )
-    check_method(custom_method_spec(MINE), MINE, read_site().store, pytest.fail)
 
 
 def test_a_run_records_every_version_of_its_packages(

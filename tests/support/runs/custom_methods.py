@@ -42,8 +42,8 @@ from harness.methods import method
 QUEUE = []
 
 @method(predictor=False, target="ema")
-def moco(q1, q2, k1, k2):
-    query, keys = F.normalize(q1, dim=1), F.normalize(k2, dim=1)
+def moco(batch):
+    query, keys = F.normalize(batch.projections[0]), F.normalize(batch.targets[1])
     logits = query @ torch.cat([keys, *QUEUE]).T / 0.2
     QUEUE[:] = [keys.detach(), *QUEUE[:7]]
     return F.cross_entropy(logits, torch.arange(len(query)))
@@ -67,6 +67,13 @@ def example_spec(name: str, **how: Any) -> PretrainSpec:
         data=replace(spec.data, views=replace(spec.data.views, further=further)),
         objective=replace(spec.objective, settings=spec.objective.settings | sizes),
     ).canonical()
+
+
+def write_documented_method(page: str, name: str, folder: Path) -> Path:
+    """Write the file that a page shows under this name."""
+    text = (CHECKOUT / page).read_text().partition(f"# {name}\n")[2].partition("```")[0]
+    (folder / name).write_text(text)
+    return folder / name
 
 
 def with_tiny_vit(spec: PretrainSpec, **arguments: float) -> PretrainSpec:
