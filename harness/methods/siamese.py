@@ -39,7 +39,9 @@ class Batch:
 
     def __init__(self, method: Method, local: dict[str, Sequence[Tensor]]) -> None:
         self._local = local
-        self._gather = cache(method.gather)
+        gather = method.gather
+        # one process has nothing to gather, and without a copy its loss could edit the labels or the measured outputs
+        self._gather = cache(lambda tensor: gather(tensor).clone())
         self._offset = method.offset
         self._images = 0  # known once a tensor is gathered
         self.progress = method.step / method.total

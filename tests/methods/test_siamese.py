@@ -216,6 +216,18 @@ def test_terms_are_summed_and_logged_but_kept_scalars_are_only_logged(tmp_path: 
     assert metrics["term_size"] > 1
 
 
+def test_editing_the_batch_in_place_changes_neither_the_labels_nor_other_outputs(tmp_path: Path) -> None:
+    """Several processes edit gathered copies, so one process must not edit the originals."""
+    head = "from harness.methods import method\n@method(predictor=False, target='stop_gradient', labels=True)\n"
+    edits = "batch.labels.zero_(); batch.targets[0].zero_()"
+    path = write(tmp_path, f"{head}def mine(batch):\n    {edits}\n    return batch.projections[0].square().sum()\n")
+    method = initial_state(with_small_crops(custom_method_spec(path)), method_file=path).method
+    labels = torch.arange(8)
+    loss, outputs = method.loss(*noise_views(8), labels)
+    assert torch.equal(labels, torch.arange(8))
+    assert loss == outputs["projections"].square().sum() > 0
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("page", "name"), [("README.md", "my_loss.py"), ("docs/walkthrough.md", "uniform_byol.py")])
 def test_a_documented_regulariser_trains_and_is_byol_without_its_weight(
