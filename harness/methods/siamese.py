@@ -119,6 +119,11 @@ class Siamese(Ablation):
             result = self.terms(batch)
 
         outputs = {"representations": y[0], "projections": z[0], "predictions1": p[0], "predictions2": p[1]}
+        taken = [*outputs, *result] if isinstance(result, dict) else outputs
+        for name in batch.kept:
+            if name in taken:
+                problem = f"{self.method_file}: `batch.keep` would replace '{name}' in the learning curves"
+                raise CustomCodeError(problem, "choose another name")
         outputs |= batch.kept
         if not isinstance(result, dict):
             check_scalar(result, "the loss", device, self.method_file)

@@ -112,6 +112,8 @@ def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
         ("{'two words': first.sum()}", ["two words"]),
         ("batch.labels", [6, "labels=True"]),
         ("batch.keep(keys=torch.cat(batch.projections))", [6, "keys", 8]),
+        ("batch.keep(projections=batch.targets[1]) or first.sum()", ["projections"]),
+        ("batch.keep(size=first.mean()) or {'size': first.sum()}", ["size"]),
         ("first.sum().to('meta')", ["()", "cpu", "meta"]),
         ("1.0", ["float"]),
         ("helper(first)", [6, "return helper(first)", 8, "return torch.mm(x, x)", "RuntimeError", "mat1 and mat2"]),
