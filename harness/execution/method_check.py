@@ -265,19 +265,22 @@ def _find_dead_settings(spec: PretrainSpec, file: Path, store: RunsFolder, small
 
     usual = list(measure({}))
 
-    def is_dead(settings: dict[str, Any]) -> bool:
+    def is_dead(name: str, value: float) -> bool:
+        settings = {name: _choose_other_value(value)}
         changes_loss = False
         try:
             for (loss, gradients), (usual_loss, usual_gradients) in zip(measure(settings), usual, strict=True):
                 if gradients != usual_gradients:
                     return False
                 changes_loss |= loss != usual_loss
-        except CustomCodeError:  # the method need not accept the value that was tried
-            return False
+        except CustomCodeError as error:
+            if isinstance(error, MethodRefusedError) and value == 0 and value is not False:
+                raise  # a weight of 0 has hidden a term without a gradient
+            return False  # the method need not accept the value that was tried
         return changes_loss
 
     numbers = {name: value for name, value in small.objective.settings.items() if not isinstance(value, str)}
-    return [name for name, value in numbers.items() if is_dead({name: _choose_other_value(value)})]
+    return [name for name, value in numbers.items() if is_dead(name, value)]
 
 
 def _choose_other_value(value: float) -> float:

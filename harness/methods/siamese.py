@@ -16,7 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.core.errors import CustomCodeError
+from harness.core.errors import CustomCodeError, MethodRefusedError
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs, gather_in_one_process
 from harness.models.encoder import Encoder
@@ -132,7 +132,7 @@ class Siamese(Ablation):
         for name, term in result.items():
             if not str(name).isidentifier():
                 raise CustomCodeError(f"{self.method_file}: a term is called {name!r}", "use letters, digits and _")
-            if isinstance(term, int | float) and term == 0:  # switched off, or the sum of an empty list
+            if _is_switched_off(term):
                 outputs[TERM_PREFIX + name] = zero[None]
                 continue
             check_scalar(term, f"the term '{name}'", device, self.method_file)
@@ -158,6 +158,13 @@ class Siamese(Ablation):
             self.gather, self.offset = shared
 
 
+def _is_switched_off(term: Any) -> bool:
+    """Return whether a term is a constant 0, as for an empty queue, list or mask."""
+    if isinstance(term, Tensor):
+        return not term.requires_grad and term.ndim == 0 and bool(term == 0)
+    return isinstance(term, int | float) and term == 0
+
+
 def check_scalar(value: Any, called: str, device: torch.device, path: Path) -> None:
     """Raise CustomCodeError unless a loss or a term, which the file at `path` has returned, can be trained."""
     if not isinstance(value, Tensor):
@@ -167,4 +174,4 @@ def check_scalar(value: Any, called: str, device: torch.device, path: Path) -> N
         raise CustomCodeError(f"{path}: {called} must be a scalar on {device}, not {found}", SEE_DOCS)
     if torch.is_grad_enabled() and not value.requires_grad:  # a trained method may be studied under `torch.no_grad`
         remedy = "compute it from online outputs such as `batch.projections`, because targets are detached"
-        raise CustomCodeError(f"{path}: {called} has no gradient, so it would train nothing", remedy)
+        raise MethodRefusedError(f"{path}: {called} has no gradient, so it would train nothing", remedy)

@@ -228,6 +228,17 @@ def test_editing_the_batch_in_place_changes_neither_the_labels_nor_other_outputs
     assert loss == outputs["projections"].square().sum() > 0
 
 
+@DEVICES
+def test_a_term_may_be_a_constant_tensor_of_zero(device: torch.device, tmp_path: Path) -> None:
+    """A mask may be empty for the first time after hours of training."""
+    source = DRAWS.replace("return z.square().mean()", "return {'all': z.square().mean(), 'rare': torch.tensor(0.0)}")
+    path = write(tmp_path, source)
+    state = initial_state(custom_method_spec(path), device, method_file=path)
+    views = tuple(view.to(device) for view in noise_views(8))
+    metrics = state.last_update_metrics(train_step(state, [views])[0])
+    assert (metrics["term_all"], metrics["term_rare"]) == (metrics["loss"], 0)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("page", "name"), [("README.md", "my_loss.py"), ("docs/walkthrough.md", "uniform_byol.py")])
 def test_a_documented_regulariser_trains_and_is_byol_without_its_weight(
