@@ -11,6 +11,7 @@ import pytest
 import torch
 from torch import Tensor
 
+from harness.core.errors import CustomCodeError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
@@ -20,6 +21,7 @@ from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.step import train_step
 from tests.support.gpu import GPU, forbid_host_waits
+from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_ranks, run_on_two_ranks
 from tests.support.runs.custom_methods import custom_method_spec, write_documented_method
 from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, noise_views, pretrain_spec
@@ -237,6 +239,15 @@ def test_a_term_may_be_a_constant_tensor_of_zero(device: torch.device, tmp_path:
     views = tuple(view.to(device) for view in noise_views(8))
     metrics = state.last_update_metrics(train_step(state, [views])[0])
     assert (metrics["term_all"], metrics["term_rare"]) == (metrics["loss"], 0)
+
+
+@pytest.mark.parametrize("having", [0, 1])
+def test_a_term_of_only_some_microbatches_is_named(having: int, tmp_path: Path) -> None:
+    terms = f"{{'all': z.square().mean()}} | ({{'rare': z.mean()}} if len(z) == {4 + having} else {{}})"
+    path = write(tmp_path, DRAWS.replace("return z.square().mean()", f"return {terms}"))
+    state = initial_state(custom_method_spec(path, statistics=4), method_file=path)
+    with raises_naming(CustomCodeError, "rare"):
+        train_step(state, [noise_views(4), noise_views(5)])
 
 
 @pytest.mark.slow
