@@ -410,7 +410,13 @@ def _invent_labels(spec: PretrainSpec) -> list[Tensor]:
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
     """Run the next step on noise, and return its loss."""
     seed_random_layers(spec.seed, state.step, 0)
-    return train_step(state, [(*_draw_views(state, spec), *_invent_labels(spec))])[0]
+    try:
+        return train_step(state, [(*_draw_views(state, spec), *_invent_labels(spec))])[0]
+    except RuntimeError as error:
+        if "inplace operation" not in str(error):  # the backward pass finds it, so no line of the user's is to blame
+            raise
+        problem = f"{state.method.name} changes a tensor in place that its gradient needs"
+        raise MethodRefusedError(problem, "write `x = x / y` instead of `x /= y` or `x.div_(y)`") from error
 
 
 def _check_loss_changes_no_buffer(state: TrainingState, twin: TrainingState, spec: PretrainSpec) -> None:

@@ -326,6 +326,13 @@ def test_a_setting_that_changes_no_gradient_gets_a_remark_each_time(
     assert [mentions(remark, "lam") for remark in remarks] == [True, True] * is_dead
 
 
+def test_an_edit_in_place_that_breaks_the_gradient_is_refused(tmp_path: Path) -> None:
+    path = tmp_path / "mine.py"
+    path.write_text(REGULARISED.format("float = 1", "byol + z.std() + z.div_(lam).mean()"))
+    with raises_naming(MethodRefusedError, "mine"):
+        check(path)
+
+
 def test_a_setting_that_acts_after_the_update_gets_no_remark(tmp_path: Path) -> None:
     path = write_module_method(tmp_path, "self.rate = rate", after="self.centre += self.rate * self.collect('z')[0]")
     path.write_text(path.read_text().replace("spec, encoder)", "spec, encoder, rate: float = 0.1)"))
