@@ -79,18 +79,26 @@ def test_every_table_names_the_row_with_labels() -> None:
     Path("mine.py").write_text(WITH_LABELS)
     run_here("mine.py", "byol", *SHORT, "--grid", "lr=0.1,0.2", "--name", "both")
     run_here("--encoder", "both:mine", "--evaluate", "knn_imagenet", "--name", "later")
-    files = [*Path("home/experiments").glob("*/*.md"), *Path("home/experiments").glob("*/*.best.tex")]
-    assert {file.name for file in files} >= {"both.md", "both.best.md", "both.best.tex", "later.md"}
+    files = [*Path("home/experiments").glob("*/*.md"), *Path("home/experiments").glob("*/*.tex")]
+    assert {file.name for file in files} >= {"both.md", "both.best.md", "both.best.tex", "both.figure.tex", "later.md"}
     for file in files:
         (line,) = (line for line in file.read_text().splitlines() if "with labels" in line)
         assert mentions(line, "mine")
         assert not mentions(line, "BYOL")
+    run_here("byol", *SHORT, "--set", "model.weights=both:mine", "--name", "continued")
+    assert "with labels: BYOL" in Path("home/experiments/continued/continued.md").read_text()
 
 
 def test_a_table_of_the_paper_leaves_the_split_to_a_row_with_labels() -> None:
     Path("mine.py").write_text(WITH_LABELS)
     run_here("1a", "--method", "mine.py", "--cell", "custom*", "--seeds", "1", "--set", "epochs=1", "--name", "paper")
     assert "with labels: mine" in Path("home/experiments/paper/paper.tex").read_text()
+
+
+def test_a_figure_of_the_paper_names_the_line_with_labels() -> None:
+    Path("mine.py").write_text(WITH_LABELS)
+    run_here("16", "--method", "mine.py", "--cell", "custom*", "--seeds", "1", "--set", "epochs=1", "--name", "paper")
+    assert "with labels: mine" in Path("home/experiments/paper/figure3a-paper.tex").read_text()
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
-from harness.config.experiment.encoders import read_description
+from harness.config.experiment.encoders import WEIGHTS, read_description
 from harness.config.experiment.labels import title_dataset, title_settings, value_to_label
 from harness.config.settings.layers import BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX
@@ -79,8 +79,10 @@ def describe_label_use(table_spec: TableSpec) -> list[str]:
 
 
 def _has_seen_labels(cell: Cell) -> bool:
-    if cell.declared.imported:
-        return "labels" in read_description(cell.declared.imported).source
+    start = cell.effects.requested.get(WEIGHTS)
+    imported = cell.declared.imported or (start and start.value)
+    if imported and "labels" in read_description(str(imported)).source:
+        return True
     return cell.pretraining is not None and cell.pretraining.objective.is_custom_with_labels
 
 

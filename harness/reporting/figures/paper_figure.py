@@ -10,6 +10,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
+from harness.config.expansion.descriptions import describe_label_use
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import title_dataset
 from harness.core.text import join_words
@@ -49,12 +50,13 @@ def draw_paper_figure(
     is_expected = (points["of"] == "ours") & (points["status"] != "quoted")  # the status explains a missing point
     points = points[is_expected | points["y"].notna()]
     rows = points.astype(object).where(points.notna(), None).to_numpy()
+    label_use = dict.fromkeys(note for name in figure.cell_ids for note in describe_label_use(plot.table_specs[name]))
     return Drawing(
         figure=figure.figure,
         name=f"figure{figure.figure}",
         picture=picture,
         caption=_write_caption(figure, plot, drawn, datasets),
-        notes=(*_list_notes(points[points["of"] == "ours"], tables), *figure.notes),
+        notes=(*_list_notes(points[points["of"] == "ours"], tables), *label_use, *figure.notes),
         source=figure.source if "paper" in set(drawn["of"]) else "",
         csv=join_rows([list(points.columns), *rows]),
     )

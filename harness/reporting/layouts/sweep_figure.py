@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from harness.config.expansion.cell import Cell
-from harness.config.expansion.descriptions import describe_unapplied_settings
+from harness.config.expansion.descriptions import describe_label_use, describe_unapplied_settings
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import METHOD_COLUMN
@@ -65,7 +65,7 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
     space = parse_search_space(table_spec.search.over) if table_spec.search else {}
     return SweepFigure(
         caption=write_sweep_caption(table_spec, table_spec.main_cells),
-        notes=tuple(describe_unapplied_settings(table_spec)),
+        notes=(*describe_unapplied_settings(table_spec), *describe_label_use(table_spec)),
         metric=layout.metrics[0],
         metric_title=layout.metric_title(layout.metrics[0]),
         trial_title=layout.columns.get(TRIAL_COLUMN, ""),
