@@ -55,7 +55,7 @@ def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def define(keys: dict[str, Any], files: dict[str, str] | None = None, **parts: Any) -> str:
     """Return the definition of an experiment that is valid but for the given keys, further files and other parts."""
-    declared = format_yaml({"name": "theirs", "recipe": "byol_r50_300ep", **keys})
+    declared = format_yaml({"name": "theirs", "recipe": "byol_r50_300ep", **keys}).encode().decode("latin-1")
     return json.dumps({"files": {EXPERIMENT_FILE: declared, **(files or {})}, "datasets": {}, **parts})
 
 
@@ -231,6 +231,13 @@ def test_harmless_latex_reaches_a_coauthors_table(text: str) -> None:
     assert f"\\caption{{{text}}}" in latex
     assert f"{text} &" in re.sub(" +&", " &", latex)
     assert "textbackslash" not in latex
+
+
+def test_greek_letters_beside_latex_become_commands() -> None:
+    """Check for ASCII, because pdflatex stops at a Greek letter."""
+    latex = typeset(caption=r"τ and $\lambda + β$")
+    assert r"\caption{\ensuremath{\tau} and $\lambda + \ensuremath{\beta}$}" in latex
+    assert latex.isascii()
 
 
 def test_a_harmless_label_unescapes_nothing_around_it() -> None:

@@ -356,10 +356,14 @@ def restore_raw_latex(latex: str, raw_texts: Sequence[str]) -> str:
     """Undo the escaping of every string that is meant as LaTeX."""
     if not raw_texts:
         return latex
-    # a bare % would turn the rest of the line, with its closing brace, into a comment
-    originals = {escape_latex(text): re.sub(r"(?<!\\)%", r"\\%", text) for text in raw_texts}
+    # A bare % would turn the rest of the line, with its closing brace, into a comment, and pdflatex rejects a τ.
+    originals = {escape_latex(text): re.sub(r"(?<!\\)%|[^ -~\s]", _escape_in_any_mode, text) for text in raw_texts}
     longest_first = sorted(originals, key=len, reverse=True)
     return re.sub("|".join(map(re.escape, longest_first)), lambda found: originals[found[0]], latex)
+
+
+def _escape_in_any_mode(letter: re.Match[str]) -> str:
+    return re.sub(r"^\$(.+)\$$", r"\\ensuremath{\1}", _escape_letter(letter[0]))
 
 
 def _render_power(power: re.Match[str]) -> str:
