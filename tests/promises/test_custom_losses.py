@@ -112,3 +112,12 @@ def test_labels_of_other_splits_and_missing_labels_are_refused(options: str, nam
     Path("mine.py").write_text(WITH_LABELS)
     assert main(["run", "mine.py", *options.split(), "--evaluate", "none", "--debug"]) == 2
     assert mentions(capsys.readouterr().err, named)
+
+
+@pytest.mark.parametrize(("dataset", "is_refused"), [("imagenette", True), ("imagenet100", False)])
+def test_imagenets_labels_are_refused_if_they_cover_the_test_images(
+    dataset: str, is_refused: bool, capsys: Capture
+) -> None:
+    Path("mine.py").write_text(WITH_LABELS)
+    code = main(["sweep", "mine.py", "--profile", "imagenet", "--evaluate-on", dataset, "--dry-run"])
+    assert (code == 2, mentions(capsys.readouterr().err, "labels=True")) == (is_refused, is_refused)
