@@ -45,7 +45,7 @@ def check_encoder(spec: PretrainSpec) -> None:
 
 def _check_further_views(spec: PretrainSpec) -> None:
     if spec.objective.method is None:
-        problem = "this loss does not support multi-crop; use a custom method, such as dino, or other views"
+        problem = "built-in methods do not support multi-crop; use only custom methods, such as dino, or other views"
     elif spec.objective.predictor and not spec.objective.learns_predictor:
         problem = "a predictor by least squares does not support multi-crop; use other views"
     else:
@@ -55,7 +55,7 @@ def _check_further_views(spec: PretrainSpec) -> None:
         raise StructureError("data.views", f"CROP_COUNTS declares {sum(transform.crop_counts)} views, but {problem}")
     for name, views in spec.data.views.further.items():
         if views.count:
-            raise StructureError(f"data.views.further.{name}", problem)
+            raise StructureError(f"data.views.further.{name}.count", problem)
 
 
 def _check_normalisation(data: PretrainData) -> None:
