@@ -34,6 +34,7 @@ from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
+from harness.training.invariants import find_target_mistake
 from harness.training.precision import parameter_dtype
 from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState, seed_random_layers
@@ -99,11 +100,14 @@ def check_at_first_use(
 
 def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> bool:
     """Raise MethodRefusedError if a method fails the single-process check; return whether it had no remark."""
-    dead: list[str] = []
+    remarks: list[str] = []
 
     def check(small: PretrainSpec) -> None:
         _check_updates(spec, file, store, small)
-        dead.extend(_find_dead_settings(spec, file, store, small))
+        remarks[:] = _describe_idle_parts(spec, file, store, small)
+        for name in _find_dead_settings(spec, file, store, small):
+            problem = f"`{name}` changes the loss but no gradient on random data, so it may not affect training"
+            remarks.append(f"{problem}; look for a term that uses only detached tensors, such as the targets")
 
     try:
         _check_on_small_images(spec, check)
@@ -111,10 +115,9 @@ def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -
         _check_shapes(spec, file, store)
         warn(f"could not check whether {file.name} resumes exactly, because {error}")
         return False
-    for name in dead:
-        problem = f"`{name}` changes the loss but no gradient on random data, so it may not affect training"
-        warn(f"{problem}; look for a term that uses only detached tensors, such as the targets")
-    return not dead
+    for remark in remarks:
+        warn(remark)
+    return not remarks
 
 
 def check_shared_batch(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> None:
@@ -245,6 +248,30 @@ def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pre
         problem = f"{name} gives different results when a step is repeated from a checkpoint"
         raise MethodRefusedError(problem, "do not use the clock, files, or random number generators other than torch's")
     _check_loss_changes_no_buffer(whole, resumed, small)
+
+
+def _describe_idle_parts(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> Iterator[str]:
+    """Yield a remark for buffers that never change and for unused small crops; refuse a target that is left behind."""
+    state = _build_small_state(spec, small, file, store)
+    method = state.method
+    before = _summarize_result(state, torch.zeros(()))
+    _update(state, small)
+    if mistake := find_target_mistake(state, small):
+        raise MethodRefusedError(f"{file}: {mistake}")
+    state.step = state.total // 2  # a schedule may keep a buffer still at first
+    _update(state, small)
+    after = _summarize_result(state, torch.zeros(()))
+    saved = [name for name, _ in method.named_buffers(recurse=False) if name in before]
+    if constant := [f"`self.{name}`" for name in saved if before[name] == after[name]]:
+        remedy = "assign to state in `after_update`, and register a constant with `persistent=False`"
+        yield f"no step of {method.name} changes {_list_some(constant)}; {remedy}"
+
+    views = _draw_views(state, small)
+    if crops := [view.requires_grad_() for view in views[2:]]:
+        loss, _ = method.loss(*views, *_invent_labels(small))
+        gradients = torch.autograd.grad(loss, crops, materialize_grads=True)
+        if not any(gradient.any() for gradient in gradients):
+            yield f"{method.name} learns nothing from its {len(crops)} further crops; use them, or choose two views"
 
 
 def _find_dead_settings(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> list[str]:

@@ -37,7 +37,9 @@ def list_unused_settings(tree: ast.Module, definition: _Definition, parameters: 
     names = _list_names(tree)
     if names & _INDIRECT_ACCESS:
         return ()
-    unused = [f"{METHOD_SETTINGS_KEY}.{name}" for name in parameters if name not in names]
+    # `self.beta` is no use of the parameter `beta`, unless the value comes from `spec.objective.settings`
+    variables = names if "settings" in names else {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+    unused = [f"{METHOD_SETTINGS_KEY}.{name}" for name in parameters if name not in variables]
     if isinstance(definition, ast.ClassDef) and _is_self_contained(tree, definition):
         unused += sorted(CLASS_SETTINGS - _list_used_settings(tree, definition))
     return tuple(unused)

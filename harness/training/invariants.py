@@ -32,7 +32,7 @@ class InvariantError(RuntimeError):
 
 def check_state(state: TrainingState, spec: PretrainSpec) -> None:
     """Check the networks after a step; raise InvariantError for the first mistake that is found."""
-    mistake = _find_target_mistake(state, spec) or _find_statistics_mistake(state.ranks, spec)
+    mistake = find_target_mistake(state, spec) or _find_statistics_mistake(state.ranks, spec)
     if state.step % CHECK_EVERY == 1 and state.ranks.plan.world > 1:
         mistake = mistake or _find_buffer_mistake(state) or _find_unshared_statistics(state)
     if mistake:
@@ -95,7 +95,7 @@ def _find_image_mistake(used: np.ndarray, expected: np.ndarray) -> str | None:
     return f"the ranks read {len(used)} images for a batch of {len(expected)}, {why}"
 
 
-def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None:
+def find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None:
     """Return a message if the target network is missing, is surplus, or has a mistake of its own."""
     kind = spec.objective.target
     is_declared = kind in ("ema", "constant")
@@ -123,7 +123,8 @@ def _find_average_mistake(state: TrainingState, target: MovingAverage, expected_
     if any(p.requires_grad or p.grad is not None for p in target.parameters()):
         return "a gradient reaches the target network"
     if target.updates != expected_updates:
-        return f"the target was updated {target.updates} times, not {expected_updates}"
+        remedy = "`after_update` moves it by calling `super().after_update` or `follow`"
+        return f"the target was updated {target.updates} times, not {expected_updates}; {remedy}"
     return None
 
 

@@ -12,6 +12,7 @@ from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.execution import method_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
+from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder, write_spec
 from tests.support.messages import mentions, raises_naming
@@ -331,6 +332,40 @@ def test_an_edit_in_place_that_breaks_the_gradient_is_refused(tmp_path: Path) ->
     path.write_text(REGULARISED.format("float = 1", "byol + z.std() + z.div_(lam).mean()"))
     with raises_naming(MethodRefusedError, "mine"):
         check(path)
+
+
+@pytest.mark.parametrize("persistent", [True, False])
+def test_a_saved_buffer_that_never_changes_gets_a_remark(persistent: bool, runs: RunsFolder, tmp_path: Path) -> None:
+    init = f"self.register_buffer('scale', torch.ones(4), persistent={persistent})"
+    path = write_module_method(tmp_path, init, "z = z * self.scale")
+    remarks: list[str] = []
+    method_check.check_method(custom_method_spec(path), path, runs, remarks.append)
+    assert [mentions(remark, "self.scale") for remark in remarks] == [True] * persistent
+
+
+@pytest.mark.parametrize(("loss", "remark_count"), [("byol", 1), ("byol + batch.predictions[3].std()", 0)])
+def test_small_crops_that_train_nothing_get_a_remark(
+    loss: str, remark_count: int, runs: RunsFolder, tmp_path: Path
+) -> None:
+    path = tmp_path / "mine.py"
+    path.write_text(REGULARISED.format("float = 1", loss).replace("(p1, p2)", "(p1, p2, *_)"))
+    spec = replace(custom_method_spec(path), data=example_spec("dino").data)
+    remarks: list[str] = []
+    method_check.check_method(spec, path, runs, remarks.append)
+    assert len(remarks) == remark_count
+
+
+def test_a_target_that_is_never_moved_is_refused(tmp_path: Path) -> None:
+    path = write_documented_method("docs/methods.md", "mean_shift.py", tmp_path)
+    path.write_text(path.read_text().replace("super().after_update(step, total)", ""))
+    with raises_naming(MethodRefusedError, "super().after_update"):
+        check(path)
+
+
+def test_an_attribute_of_the_same_name_is_no_use_of_a_setting(tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, "self.rate = 0.1", "z = z * self.rate")
+    path.write_text(path.read_text().replace("spec, encoder)", "spec, encoder, rate: float = 0.1)"))
+    assert "objective.settings.rate" in read_method(path).unused
 
 
 def test_a_setting_that_acts_after_the_update_gets_no_remark(tmp_path: Path) -> None:

@@ -32,8 +32,8 @@ class Mine(Method):
         return (z - self.centre).square().mean(), {{"z": z}}
 
     def after_update(self, step, total):
+        self.centre.add_(0.01)
         {after}
-        return
 """
 GLOBAL_QUEUE = """import torch
 from torch.nn import functional as F
