@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pandas as pd
 import pytest
 import torch
 
@@ -85,6 +86,8 @@ def test_every_table_names_the_row_with_labels() -> None:
         (line,) = (line for line in file.read_text().splitlines() if "with labels" in line)
         assert mentions(line, "mine")
         assert not mentions(line, "BYOL")
+    winners = pd.read_csv("home/experiments/both/both.best.csv")
+    assert winners.query("pretrained_with_labels")["cell"].tolist() == ["mine"]
     run_here("byol", *SHORT, "--set", "model.weights=both:mine", "--name", "continued")
     assert "with labels: BYOL" in Path("home/experiments/continued/continued.md").read_text()
 

@@ -74,11 +74,12 @@ def describe_methods(table_spec: TableSpec) -> Iterator[str]:
 
 def describe_label_use(table_spec: TableSpec) -> list[str]:
     """Return a sentence that names the rows whose encoder a custom method has trained with labels, if any."""
-    rows = dict.fromkeys(cell.labels.row for cell in table_spec.cells if _has_seen_labels(cell))
+    rows = dict.fromkeys(cell.labels.row for cell in table_spec.cells if has_seen_labels(cell))
     return [escape_controls(f"Pretrained with labels: {join_words(rows)}.")] if rows else []
 
 
-def _has_seen_labels(cell: Cell) -> bool:
+def has_seen_labels(cell: Cell) -> bool:
+    """Return whether a custom method has trained a cell's encoder, or its initial weights, with labels."""
     start = cell.effects.requested.get(WEIGHTS)
     imported = cell.declared.imported or (start and start.value)
     if imported and "labels" in read_description(str(imported)).source:

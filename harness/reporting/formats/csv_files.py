@@ -6,6 +6,7 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from harness.config.expansion.descriptions import has_seen_labels
 from harness.config.experiment.cells import is_before_training
 from harness.core.text import escape_controls
 from harness.reporting.frame import MARK_COLUMNS, name_columns
@@ -39,6 +40,8 @@ def render_csv(table: Table) -> str:
     last += ["output_std"] if layout.shows_collapse else []
     last += ["baseline", "paired"] if table.shows_differences else []
     last += CELL_COLUMNS
+    with_labels = {cell.id for cell in table.shown_cells if cell.spec and has_seen_labels(cell.spec)}
+    last += ["pretrained_with_labels"] if with_labels else []
     first = ["cell", "name", "group"] if layout.groups else ["cell", "name"]
     label_columns = next(iter(layout.matrix_labels.values()), layout.columns)
     labels = name_columns(label_columns, taken=[*first, *last])
@@ -55,7 +58,7 @@ def render_csv(table: Table) -> str:
     for cell in table.shown_cells:
         shown_row, group = places[cell.id]
         row = layout.matrix_labels.get(cell.id, shown_row)
-        fields: Fields = {"cell": cell.id, "name": names[cell.id]}
+        fields: Fields = {"cell": cell.id, "name": names[cell.id], "pretrained_with_labels": cell.id in with_labels}
         if list(cells_by_group(shown_row).values()).count(cell.id) == 1:  # a matrix may repeat a cell in several groups
             fields["group"] = layout.group_title(group)
         for label, name in labels.items():
