@@ -61,7 +61,7 @@ class BYOL(Method):
 
 
 def regression_loss(p: Tensor, t: Tensor) -> Tensor:
-    """Return Equation 2: the mean over the batch of |p/|p| - t/|t||^2 = 2 - 2 cos(p, t), between 0 and 4."""
+    """Return Equation 2: the mean over the batch of `|p/|p| - t/|t||^2 = 2 - 2 cos(p, t)`, between 0 and 4."""
     return (2 - 2 * (l2_normalize(p) * l2_normalize(t)).sum(1)).mean()
 
 
