@@ -70,6 +70,7 @@ def test_pretraining_reports_the_lengths_of_representations_and_projections(digi
 
 def test_the_declared_metrics_are_the_logged_metrics(digits: Dataset) -> None:
     logged = {"images_per_s", "stalled_ms"}  # the loop adds these
+    logged.add("knn_images")  # in the report before the first step; test_folders_of_images.py checks its value
     knn = OnlineKnn(lambda _: {"top1": 0.0}, times=1000)
     for spec in (pretrain_spec(BYOL, precision="float16"), pretrain_spec(SIMCLR), supervised_spec()):
         with closing(Pretraining(spec, digits, Ranks.join(8, 8), online_knn=knn)) as task:
