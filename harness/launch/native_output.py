@@ -33,8 +33,8 @@ TRAIN_TRACEBACK = re.compile(
     r"^Error in training function:\n(Traceback.*\n( .*\n)*.*\n(\n.*exception.*\n\n)?)+", re.MULTILINE
 )
 UPLOADED_CODE = re.compile(r'(?<=File ")[^"]*/_ray_pkg_\w+/')  # the folder of a node's copy of the harness
-# C++ stack frames, Ray's remarks on a crash, and the lines of a healthy run
-IRRELEVANT = re.compile(r"^\s*(@ |frame #|\*\*\* SIG|Extension modules|\[Gloo\]|:\w+:|$)|logging\.cc|NCCL INFO")
+# stack frames of C++ and of a failed collective, Ray's remarks on a crash, and the lines of a healthy run
+IRRELEVANT = re.compile(r"^\s*(@ |(frame )?#\d|\*\*\* SIG|Extension modules|\[Gloo\]|:\w+:|$)|logging\.cc|NCCL INFO")
 
 
 def redirect_output(folder: Path, trial_id: str, rank: int) -> None:

@@ -68,6 +68,13 @@ def test_a_timeout_is_shown_instead_of_the_abort_that_follows() -> None:
     assert mentions(line, "rank 1", "ALLREDUCE")
 
 
+def test_the_stack_of_a_failed_collective_does_not_displace_its_error() -> None:
+    """Check the form of what real NCCL prints on a rank whose peer was killed."""
+    stack = "".join(f"#{number} forward from norm.py:95\n" for number in range(60))
+    output = f"socketProgress: Connection closed by remote peer\nframe #0: c10::Error::Error\n{stack}"
+    assert list_relevant_lines({0: output}) == ["[rank 0] socketProgress: Connection closed by remote peer"]
+
+
 def test_a_python_traceback_does_not_displace_native_output() -> None:
     traceback = 'Traceback (most recent call last):\n  File "loop.py", line 1, in train\nOSError: no data\n\n'
     chained = f"{traceback}The above exception was the direct cause of the following exception:\n\n{traceback}"
