@@ -39,11 +39,12 @@ from harness.specs.kinds import parse_spec
 from harness.tracking.records import Record, RunsFolder, read_spec
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
-# MEASURED by `python -m bench.step_host` on one idle core of a 2.0 GHz Xeon: seconds of Python overhead per step of
-# BYOL with SyncBatchNorm, excluding the time in compiled graphs (docs/benchmarks.md).
+# MEASURED by `python -m bench.step_host` at commit f0fafc01, on a 2.0 GHz Xeon: seconds of Python overhead per step of
+# BYOL with SyncBatchNorm, excluding the time in compiled graphs. The host of an H200 needed 43 ms for a whole step of a
+# ResNet-50 without SyncBatchNorm, and 5 ms with the CUDA graph, which plans ignore (docs/benchmarks.md).
 RESNET18_HOST_S = 0.0225
 RESNET50_HOST_S = 0.0432
-# ASSUMED: kernel launch time per step; bench/step_cost.py counts 1,227 launches, at 4 microseconds each.
+# ASSUMED: kernel launch time per step; an H200 ran 1,468 kernels, at 3 to 4 microseconds per launch.
 LAUNCH_S = 0.005
 CACHED_UPDATE_S = 0.001  # ASSUMED: seconds of Python overhead per step of a linear probe on cached features
 # The seconds in which a run builds its networks, opens its data and saves its results, however short it is.

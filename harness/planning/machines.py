@@ -16,14 +16,14 @@ from harness.core.paths import display_path, project_root
 DataSheetPrecision = Literal["float32", "tf32", "bf16", "fp16"]
 
 # PREDICTED: an operation takes its time at this fraction of the peak, plus the time for its memory traffic.
-# OF_TENSOR_PEAK and RESNET50_BYTES_A_FLOP are fitted to 0.85 of the speeds that `python bench/step_cost.py` estimates
-# for a bfloat16 ResNet-50 on six GPUs (docs/benchmarks.md). OF_FLOAT32_PEAK is fitted to the 367 images/s that NVIDIA
-# publishes for supervised training on a V100 (DeepLearningExamples).
+# OF_TENSOR_PEAK and RESNET50_BYTES_A_FLOP are fitted to counts of the kernels of a bfloat16 ResNet-50, for six GPUs.
+# They give 2,621 images/s on an H200, where `make bench-gpu` has MEASURED 2,656 (docs/benchmarks.md). OF_FLOAT32_PEAK
+# is fitted to the 367 images/s that NVIDIA publishes for supervised training on a V100 (DeepLearningExamples).
 OF_TENSOR_PEAK = 0.52
 OF_FLOAT32_PEAK = 0.85
 OF_CPU_PEAK = 0.3
 RESNET50_BYTES_A_FLOP = 0.0186
-FLOAT32_TRAFFIC = 1.8  # memory traffic in 32-bit relative to 16-bit precision, as counted by bench/step_cost.py
+FLOAT32_TRAFFIC = 1.8  # memory traffic in 32-bit relative to 16-bit precision, from the same counts
 
 # Entries that are added to the resources that Ray reports for a node.
 GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU

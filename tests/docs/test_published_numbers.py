@@ -1,6 +1,7 @@
 """Compare the numbers in the README and the pages with the recorded runs in docs/results/."""
 
 import csv
+import json
 import re
 from pathlib import Path
 from statistics import fmean
@@ -250,3 +251,26 @@ def test_the_published_encoders() -> None:
     readme = (CHECKOUT / "README.md").read_text().splitlines()
     ours, _, published = rows[1]
     assert any(mentions(line, ours, published) for line in readme)
+
+
+def test_the_speeds_of_the_h200_are_the_measured_ones() -> None:
+    results = {row["program"]: row for row in json.loads((RESULTS / "h200_speeds.json").read_text())["results"]}
+    page = (CHECKOUT / "docs" / "benchmarks.md").read_text()
+    for program in ("this harness", "PyTorch, compiled"):
+        row = results[program]
+        speeds = f"{row['images_per_s']:,.0f} | {results[f'{program}, no CUDA graph']['images_per_s']:,.0f}"
+        assert f"| {program} | {speeds} | {row['busy_percent']:.1f} | {row['memory_gb']:.1f} |" in page
+    assert f"{results['this harness']['images_per_s']:,.0f} images/s" in (CHECKOUT / "README.md").read_text()
+
+
+@pytest.mark.parametrize(("ranks", "name"), [(1, "one-rank"), (2, "two-ranks")])
+def test_the_losses_over_nccl_are_the_recorded_ones(ranks: int, name: str) -> None:
+    file = ResultsFile(RESULTS / f"{name}.json.gz")
+    page = (RESULTS / "nccl.md").read_text()
+    keys = {"BYOL": "a3ea54ee03695cd2", "SimCLR": "1c3838a9aa578b58", "untrained encoder": "d2e6f4afc426fab8"}
+    for title, key in keys.items():
+        record = file.record(key)
+        assert (record.state, record.environment["world"]) == ("done", ranks)
+        losses = {point.step: point.metrics.get(f"{record.kind}.loss") for point in file.curve(key)}
+        shown = " | ".join(f"{losses[step]:.3f}" for step in (1, 2, 3, 8))
+        assert f"{title} | {ranks} | {shown} |" in page

@@ -36,7 +36,7 @@ def test_assumed_speeds_match_published_ones() -> None:
     ("name", "images_s"), [("h200", 3085), ("h100", 2395), ("a100", 1178), ("l40s", 665), ("a10", 392), ("l4", 230)]
 )
 def test_assumed_speeds_match_the_counted_kernels(name: str, images_s: int) -> None:
-    """Check the two fitted constants against the six predictions in docs/benchmarks.md, at 65.6 GFLOP an image."""
+    """Check the two fitted constants against the six speeds to which they are fitted, at 65.6 GFLOP an image."""
     assert find_machine(name, "here").assumed_tflops * 1e12 / 65.6e9 == pytest.approx(0.85 * images_s, rel=0.02)
 
 

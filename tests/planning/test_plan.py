@@ -313,7 +313,7 @@ def plan_of(runs: RunsFolder, profile: str) -> Plan:
 def test_imagenet_on_h100s_needs_the_predicted_disk_space_and_cores(runs: RunsFolder) -> None:
     """Check disk space and CPU cores per GPU for ImageNet on H100s.
 
-    For BYOL on an H100, docs/benchmarks.md predicts 2,395 images/s, and the plan expects 0.85 of that. To load the
+    For BYOL on an H100, its kernels allow 2,395 images/s, and the plan expects 0.85 of that. To load the
     images for one H100, BYOL needs 3.2 CPU cores, each of which prepares 660 images/s. SimCLR, which has no target
     network, processes a third more images; the plan reports the number of cores that SimCLR needs.
     """
