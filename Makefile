@@ -215,9 +215,8 @@ check: .venv/dev ## check style, types, imports, declared dependencies, shell sc
 bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed with others: ARGS='PARQUET_OF_JPEGS [--json FILE]'
 	@.venv/bin/python bench/loader.py $(ARGS)
 
-bench-step: .venv/dev .venv/ffcv ## compare the speed of a training step with lightly and plain PyTorch, on CPU or GPU
-	@.venv/bin/python -W ignore -m bench.step --feed $(ARGS)
-	@.venv/bin/python -W ignore -m bench.step_host
+bench-step: .venv/dev ## compare the speed of a training step with lightly and plain PyTorch, on one CPU core
+	@.venv/bin/python -W ignore -m bench.step $(ARGS)
 
 bench-gpu: export PROFILE = imagenet
 bench-gpu: .venv/dev .venv/ffcv ## measure one GPU beside the predictions, lightly and compiled PyTorch; please send us the result

@@ -6,7 +6,7 @@ from unittest.mock import MagicMock, patch
 
 import pytest
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from harness.config.expansion.expand import expand_table
@@ -18,6 +18,10 @@ from harness.planning.cost import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_netw
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks
+from harness.training.optimizers import build_optimizer
+from harness.training.pretraining import build_pretraining_state
+from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
 from tests.support.tiers import soak_except
@@ -45,10 +49,28 @@ def new_tracker() -> Any:
     return MemTracker()
 
 
+def fake_state(spec: PretrainSpec, mode: FakeTensorMode) -> TrainingState:
+    """Return the state of a pretraining run whose tensors have shapes but no data."""
+    ranks = Ranks.join(spec.schedule.batch_size, spec.schedule.bn_batch_size)
+    state = build_pretraining_state(spec, images=1 << 20, classes=1000, ranks=ranks)
+    for network in state.networks:
+        leave_shapes(network, mode)
+    state.optimizer = build_optimizer(spec.optimizer, state.method)
+    return state
+
+
+def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
+    """Replace a network's parameters and buffers by tensors that have shapes but no data."""
+    for module in network.modules():
+        for name, own in module._parameters.items():
+            if own is not None:
+                module._parameters[name] = nn.Parameter(mode.from_tensor(own.detach()), own.requires_grad)
+        for name, buffer in module._buffers.items():
+            module._buffers[name] = None if buffer is None else mode.from_tensor(buffer)
+
+
 def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     """Return the peak memory of a step in bytes, counted by torch on tensors without data."""
-    from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
-
     images = spec.schedule.batch_size
     size = spec.data.image_size
     tracker = new_tracker()
@@ -101,8 +123,6 @@ def test_the_memory_with_activation_checkpointing_is_what_torch_counts(encoder: 
 
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
 def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width: int) -> None:
-    from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
-
     (cell_seed,) = expand_table("5b", "imagenet", seeds=1, cell_id="byol").cell_seeds
     assert isinstance(cell_seed.evaluation, LinearSpec)
     images = 32

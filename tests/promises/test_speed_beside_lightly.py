@@ -1,8 +1,8 @@
 """Compare the training step and the data loader with lightly by counting work, since timings depend on system load.
 
-`make bench-step` and `make bench-loader` measure the times. The kernels and bytes of a compiled update are limited in
-training/test_step_cost.py, and the host's work in training/test_step_cost.py. The loader owes its speed to FFCV and to
-the numba kernels: test_whole_table.py shows that FFCV reads, and data/augmentation/ tests the kernels.
+`make bench-step`, `make bench-gpu` and `make bench-loader` measure the times. The host's work is limited in
+training/test_step_cost.py. The loader owes its speed to FFCV and to the numba kernels: test_whole_table.py shows that
+FFCV reads, and data/augmentation/ tests the kernels.
 """
 
 from typing import Any
