@@ -24,7 +24,7 @@ def describe_grid(sweep: TableSpec) -> str:
     """Describe the number of configurations per method, and the values that were tried."""
     tried = {}
     for setting in sweep.experiment.varied:
-        cells = [cell for cell in sweep.cells if setting in cell.declared.combination]
+        cells = [cell for cell in sweep.cells if setting in cell.swept_settings]
         if cells:
             tried[setting] = list(dict.fromkeys(cell.labels.columns[setting] for cell in cells))
     ranges = _describe_ranges(tried, sweep)
@@ -45,7 +45,7 @@ def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], trials: Table
     texts = []
     for setting, options in space.items():
         title = lower_heading(titles[setting])
-        if rows := name_some_rows([cell for cell in tuned if setting in cell.declared.combination], tuned):
+        if rows := name_some_rows([cell for cell in tuned if setting in cell.swept_settings], tuned):
             title += f" of {rows}"
         if isinstance(options, list):
             texts.append(f"{title} among {join_words(map(short_name, options))}")

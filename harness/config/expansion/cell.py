@@ -95,6 +95,11 @@ class Cell:
         has_other_data = any(describe_copy_difference(data.dataset, data.split_id) for data in used)
         return not (self.deviations.from_paper or has_other_data)
 
+    @property
+    def swept_settings(self) -> list[str]:
+        """Return the settings of this cell's combination that affect it; a grid of one value is in all of them."""
+        return [setting for setting in self.declared.combination if setting not in self.effects.unapplied]
+
     def applies(self, setting: str, varied: Collection[str]) -> bool:
         """Return whether the experiment's value of a setting affects this cell. It sweeps the `varied` settings."""
         is_dropped = setting in varied and setting not in self.declared.combination

@@ -95,7 +95,7 @@ def _describe_tuned(table_spec: TableSpec, titles: Mapping[str, str]) -> str:
     """Name each method with only its own tuned settings: `BYOL with tuned τ_base; SimCLR with tuned temperature`."""
     methods_by_settings = defaultdict[str, dict[str, None]](dict)
     for cell in table_spec.compared_cells:
-        if settings := join_titles(table_spec.experiment, cell.declared.combination):
+        if settings := join_titles(table_spec.experiment, cell.swept_settings):
             methods_by_settings[settings][titles[cell.row]] = None
     parts = [f"{join_words(methods)} with tuned {settings}" for settings, methods in methods_by_settings.items()]
     return "; ".join(parts)

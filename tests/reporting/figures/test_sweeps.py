@@ -334,7 +334,9 @@ def test_a_sweep_its_winners_and_its_figure_are_legible_in_two_columns(write_rec
     folder = Path("experiments/mine")
     winners = (folder / "mine.best.tex").read_text()
     assert "table*" not in winners
-    assert mentions(re.findall(r"\\item BYOL: .*", winners)[0], 0.5, 0.996)
+    assert mentions(re.findall(r"\\item .*\. (BYOL: [^;]*)", winners)[0], 0.5, 0.996)
+    assert "None" not in winners
+    assert "tau" not in re.findall(r"SimCLR with tuned [^(]*", winners)[0]
     paper = compile_page(folder, TWO_COLUMNS, r"\input{mine.best}\input{mine.figure}\input{mine}")
     assert min(paper.table_type_sizes) > 6.8
     assert not paper.overfull
