@@ -379,12 +379,16 @@ def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Pat
     assert "SEEDS" in ended.stderr
 
 
-def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(
+def test_a_run_that_reads_many_jpeg_files_without_ffcv_says_so(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("harness.planning.estimate.find_spec", lambda _name: None)
-    for target, is_said in (("table5b", False), ("table4a", True)):
-        study = Study(target, seeds=1)
+    for target, profile, is_said in (
+        ("table5b", "laptop", False),
+        ("table4a", "laptop", False),  # its few small files load fast enough
+        ("table5b", "imagenette", True),
+    ):
+        study = Study(target, profile=profile, seeds=1)
         plan = study.plan().plan
         capsys.readouterr()
         warn_of_plan(plan, study.resolved.site, starts_now=True)

@@ -70,6 +70,7 @@ def test_the_reference_explains_every_option(
         if "(#harness-run)" in section:
             # for `run`, these belong to --submit and --dry-run
             own = {"plan": ["--gpu", "--gpus", "--runs"], "accept-code": ["--yes"]}.get(command, [])
+            own += ["--dry-run"] if command in ("doctor", "smoke-test") else []  # theirs needs --submit
             options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]
