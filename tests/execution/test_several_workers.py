@@ -25,10 +25,9 @@ from tests.support.ranks import pretend_rank0, run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 EPOCHS, BATCH, HALF, ALL = 4, 128, 20, 1000  # 4 epochs have 40 updates, and the loss of each update is reported
-# Relative tolerances for the difference between the losses on one worker and on two. With eight seeds, float32 losses
-# differed by at most 1.2e-6 in the first updates after one worker took over from two, and by 5e-4 later.
-# tests/training/test_distributed.py compares float64 losses to 1e-8.
-AT_FIRST, LATER = 1e-5, 1e-2
+# Relative tolerances for the difference between the losses on one worker and on two. The pretraining is in float64,
+# because it magnifies the rounding of float32 by an amount that depends on the CPU.
+IN_FLOAT64, IN_FLOAT32 = 1e-8, 1e-5
 # Tolerance for accuracies in percentage points, equal to 6 of 200 validation images. With eight seeds, accuracies on
 # one worker and on two differed by at most 3 images.
 NEAR_A_TIE = 3.0
@@ -47,7 +46,7 @@ def test_ranks_that_share_statistics_do_not_wait_for_ever(monkeypatch: pytest.Mo
 def spec_of(tiny_specs: tuple[PretrainSpec, LinearSpec], seed: int) -> tuple[PretrainSpec, LinearSpec]:
     """Return a pretraining long enough to be interrupted in the middle, and its evaluation."""
     schedule = replace(tiny_specs[0].schedule, epochs=EPOCHS, batch_size=BATCH, bn_batch_size=BATCH)
-    subject = replace(tiny_specs[0], seed=seed, schedule=schedule)
+    subject = replace(tiny_specs[0], seed=seed, schedule=schedule, precision="float64")
     return subject, replace(tiny_specs[1], subject=run_key(subject), seed=seed, epochs=2, batch_size=BATCH)
 
 
@@ -98,12 +97,7 @@ def scores(home: Path, evaluated: str) -> object:
 def test_one_worker_continues_the_run_of_two(
     tmp_path: Path, data: Path, tiny_specs: tuple[PretrainSpec, LinearSpec]
 ) -> None:
-    """Check that losses and accuracy agree whether two workers finish a run or one worker takes over after update 20.
-
-    The number of workers changes only after update 20, because rounding differences grow in the first updates. If two
-    runs have different numbers of workers from the start, their accuracies are equal in float64, but differ by a few
-    percentage points in float32.
-    """
+    """Check that losses and accuracy agree whether two workers finish a run or one worker takes over after step 20."""
     subject, evaluation = spec_of(tiny_specs, seed=0)
     two, changed, both = tmp_path / "two", tmp_path / "changed", tmp_path / "both"
     key = on_two(two, data, subject, HALF)
@@ -125,8 +119,7 @@ def test_one_worker_continues_the_run_of_two(
     stayed = losses(two, key, "pretrain")
     went_on = losses(changed, key, "pretrain")
     assert stayed.keys() == went_on.keys() == set(range(1, 2 * HALF + 1))
-    for after, within in ((range(HALF + 1, HALF + 4), AT_FIRST), (range(HALF + 4, 2 * HALF + 1), LATER)):
-        assert [went_on[step] for step in after] == pytest.approx([stayed[step] for step in after], rel=within)
-    assert losses(both, evaluated, "linear") == pytest.approx(losses(changed, evaluated, "linear"), rel=AT_FIRST)
+    assert went_on == pytest.approx(stayed, rel=IN_FLOAT64)
+    assert losses(both, evaluated, "linear") == pytest.approx(losses(changed, evaluated, "linear"), rel=IN_FLOAT32)
     for home in (two, both):
         assert scores(home, evaluated) == pytest.approx(scores(changed, evaluated), abs=NEAR_A_TIE)
