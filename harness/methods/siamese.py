@@ -29,7 +29,7 @@ TERMS_STREAM = 1  # tells the seeds of `terms` from those of random layers, whic
 
 
 class Batch:
-    """What the networks make of all images that share batch statistics. A tensor is gathered when it is first used.
+    """Holds the networks' outputs for all images that share batch statistics, and gathers each at its first use.
 
     Attributes:
         progress: the fraction of the training that is done, from 0 to 1.

@@ -58,7 +58,8 @@ def _find_differing(cells: Sequence[Cell], varied: Sequence[str]) -> dict[str, l
         if (is_swept and setting not in _WITH_VALUES) or any(word in _IDENTIFIERS for word in topic.split(".")):
             continue
         groups = defaultdict[Hashable, list[Cell]](list)
-        for cell in cells if setting in _WITH_VALUES else first_cells:
+        compared = cells if setting in _WITH_VALUES else first_cells
+        for cell in compared:
             groups[_find_group(setting, cell)].append(cell)
         groups.pop(None, None)
         for group in groups.values():
