@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Unpack
 import pandas as pd
 
 from harness.config.experiment.definition import Experiment
-from harness.config.experiment.options import Reference, RunOptions, modify_experiment, to_plain, use_full_names
+from harness.config.experiment.flags import Reference, RunOptions
+from harness.config.experiment.options import modify_experiment, to_plain, use_full_names
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
 from harness.core.text import print_line
@@ -46,7 +47,7 @@ def experiment(target: Target | Sequence[Target] = (), **options: Unpack[RunOpti
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same options"
         )
-    profile = choose_profile(list_target_profiles(targets.experiments, parsed.runs.encoders))
+    profile = choose_profile(list_target_profiles(targets.experiments, parsed.encoders))
     importer = Importer(profile, print_line, executes=not targets.has_files)
     parsed = importer.import_from_options(use_full_names(parsed, targets.experiments))
     return modify_experiment(targets.experiments[0], parsed)

@@ -2,15 +2,24 @@
 
 import os
 from argparse import SUPPRESS, Action, ArgumentError, ArgumentParser, BooleanOptionalAction, Namespace
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 from harness.commands.arguments import add_profile, positive_int
+from harness.config.experiment.flags import (
+    DisplayOptions,
+    ExperimentOptions,
+    Reference,
+    RunOptions,
+    SearchOptions,
+    spell_flag,
+)
 from harness.config.site_settings import SITE_VARIABLES
 from harness.config.yaml_document import parse_option_values
 from harness.core.errors import ConfigError
 from harness.core.text import Say, print_notice
+from harness.specs.meanings import read_attributes
 from harness.study.resolve import Trust, resolve
 from harness.study.resolved import ResolvedStudy
 
@@ -84,16 +93,33 @@ def add_study_arguments(parser: ArgumentParser, *, lists_training: bool = True) 
     """Add the arguments of `resolve`. Without `lists_training`, the options that define runs work, but have no help."""
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=TARGETS_HELP)
     add_profile(parser)
-    add = parser.add_argument
-    add("--seeds", type=positive_int, metavar="N", help="number of seeds (in a search: for rerunning the best trials)")
-    add(
+    _add_flags(parser.add_argument, RunOptions)
+    parser.add_argument(
         "--replace",
         dest="replaces",
         action="store_true",
         help="give the name of a saved experiment to this one; if their runs differ, the former gets its default name",
     )
-    _add_training_options(parser, lists_training)
-    _add_table_options(parser)
+
+    add = _open_group(parser, lists_training, "experiment options", SETTINGS_HELP)
+    add(
+        "--cell",
+        type=lambda text: list(filter(None, text.split(","))),
+        action="extend",
+        default=[],
+        metavar="CELL[,CELL]",
+        help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; reports "
+        "always include all cells",
+    )
+    _add_flags(add, ExperimentOptions)
+
+    add = _open_group(parser, lists_training, "resources (do not affect run keys)")
+    add = partial(add, action=_SetVariable, type=positive_int, default=SUPPRESS, metavar="N")
+    add("--devices", const=SITE_VARIABLES["devices"], help="GPUs per run; same as %(const)s")
+    add("--num-workers", const=SITE_VARIABLES["threads"], help="CPU threads per GPU; same as %(const)s")
+
+    _add_flags(_open_group(parser, lists_training, "hyperparameter search"), SearchOptions)
+    _add_flags(parser.add_argument_group("table options").add_argument, DisplayOptions)
 
 
 def _open_group(parser: ArgumentParser, is_listed: bool, title: str, about: str | None = None) -> Callable[..., Action]:
@@ -104,82 +130,24 @@ def _open_group(parser: ArgumentParser, is_listed: bool, title: str, about: str 
     return lambda name, **options: parser.add_argument(name, **options | hidden)
 
 
-def _add_training_options(parser: ArgumentParser, is_listed: bool) -> None:
-    add = _open_group(parser, is_listed, "experiment options", SETTINGS_HELP)
-    add(
-        "--cell",
-        type=lambda text: list(filter(None, text.split(","))),
-        action="extend",
-        default=[],
-        metavar="CELL[,CELL]",
-        help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; reports "
-        "always include all cells",
-    )
-    add(
-        "--set",
-        action=_AddSetting,
-        metavar="SETTING=VALUE",
-        help="override a setting for all runs, such as epochs=100; same as `--epochs 100` or just `epochs=100`",
-    )
-    add(
-        "--grid",
-        action=_AddSetting,
-        metavar="SETTING=VALUES",
-        help="values to sweep, such as lr=log:0.1:1:5 or just `tau=0.9,0.99`; several grids run all combinations",
-    )
-    add("--paired", action=_AddSetting, metavar="SETTING=VALUES", help="like --grid, but the value lists are zipped")
-    add("--method", action=_AddRow, help="add a row for a method, recipe or .py file (docs/methods.md); repeatable")
-    add(
-        "--encoder",
-        action=_AddRow,
-        help="add a row for a pretrained encoder: a file, or a model such as facebook/dinov2-small; repeatable",
-    )
-    add("--data", metavar="FOLDER|DATASET", help="the dataset for pretraining and evaluation")
-    add("--evaluate-on", metavar="FOLDER|DATASET", help="a different dataset for evaluation")
-    add(
-        "--evaluate",
-        action="append",
-        metavar="NAME|FILE",
-        help="linear (default), knn, logistic (default for custom data), another evaluation, or none; repeat the "
-        "option to add columns; the first evaluation selects the best cell",
-    )
-    add("--first-seed", type=int, metavar="N", help="start the seeds at N instead of 0; same as `--seed N`")
-    add("--snapshot-every", type=int, metavar="N", help="save the encoder every N epochs; evaluate RUN@N or RUN@all")
-    add("--name", help="name of the experiment (default: derived from the other arguments)")
-
-    add = _open_group(parser, is_listed, "resources (do not affect run keys)")
-    add = partial(add, action=_SetVariable, type=positive_int, default=SUPPRESS, metavar="N")
-    add("--devices", const=SITE_VARIABLES["devices"], help="GPUs per run; same as %(const)s")
-    add("--num-workers", const=SITE_VARIABLES["threads"], help="CPU threads per GPU; same as %(const)s")
-
-    add = _open_group(parser, is_listed, "hyperparameter search")
-    add(
-        "--over",
-        action=_AddSetting,
-        metavar="SETTING=RANGE",
-        help="search range, such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
-    )
-    add("--trials", type=positive_int, metavar="N", help="number of trials per method (default: 20)")
-    add("--stop-early", action=BooleanOptionalAction, help="stop unpromising trials early with ASHA")
-
-
-def _add_table_options(parser: ArgumentParser) -> None:
-    add = parser.add_argument_group("table options").add_argument
-    add("--test", choices=["chosen", "all"], help="show test scores for each method's best cell (default) or all")
-    add(
-        "--label",
-        dest="labels",
-        action=_AddLabel,
-        metavar="[NAME=]TEXT",
-        help="display name of a setting, SETTING:VALUE, method, cell or metric; without NAME=, of the preceding "
-        "--method or --encoder",
-    )
-    add("--caption", metavar="TEXT", help="the table caption; captions and labels with a $ or backslash are LaTeX")
-    add("--baseline", metavar="NAME", help="the method, encoder or cell to compute paired differences against")
-    add("--differences", action=BooleanOptionalAction, help="add a column of differences with confidence intervals")
-    add("--plus-minus", choices=["range", "std"], help="± is half the range (default) or the std across seeds")
-    add("--matrix", action=BooleanOptionalAction, help="show one column per value of the second --grid, or per method")
-    add("--wide", action=BooleanOptionalAction, help="span both columns of a paper even if the table fits into one")
+def _add_flags(add: Callable[..., Action], options: type) -> None:
+    """Add a flag for each option that the docstring of a class in flags.py describes."""
+    for name, meaning in read_attributes(options).items():
+        hint = options.__annotations__[name]
+        parsing: dict[str, Any] = {}
+        if get_origin(hint) is Annotated:
+            hint, parsing["metavar"] = get_args(hint)
+        if get_origin(hint) is Literal:
+            parsing["choices"] = get_args(hint)
+        elif hint in (int, int | None):
+            parsing = {"type": int, "metavar": "N"}
+        elif hint is bool:
+            parsing["action"] = BooleanOptionalAction
+        elif get_origin(hint) is Mapping:
+            parsing["action"] = _AddLabel if name == "labels" else _AddSetting
+        elif Sequence[Reference] in get_args(hint):
+            parsing["action"] = "append" if name == "evaluate" else _AddRow
+        add(spell_flag(name), dest=name, help=meaning, **parsing)
 
 
 def resolve_arguments(arguments: Mapping[str, Any], trust: Trust = "none", say: Say = print_notice) -> ResolvedStudy:

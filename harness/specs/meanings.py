@@ -17,7 +17,7 @@ _ATTRIBUTE = re.compile(r"^ {4}(\w+(?:, \w+)*): (.+(?:\n {8}.+)*)", re.MULTILINE
 
 def list_settings(cls: type) -> dict[str, str]:
     """Return the description of each setting of a dataclass by dotted name, or "" for an undocumented setting."""
-    described = _read_attributes(cls)
+    described = read_attributes(cls)
     hints = get_type_hints(cls)
     meanings: dict[str, str] = {}
     for field in fields(cls):
@@ -56,7 +56,7 @@ def has_list_type(cls: type, setting: str) -> bool:
     return any(get_origin(option) is tuple for option in (hint, *get_args(hint)))
 
 
-def _read_attributes(cls: type) -> dict[str, str]:
+def read_attributes(cls: type) -> dict[str, str]:
     """Return the `Attributes:` entries of a class and its bases. Subclasses take precedence."""
     described = {}
     for base in reversed(cls.__mro__):

@@ -64,13 +64,13 @@ class Builder:
         experiment = use_default_seeds(experiment, profile)
         experiment = modify_experiment(experiment, options)
         experiment = self.importer.import_from_recipes(experiment)
-        if options.runs.encoders or target.origin.kind == "file":
+        if options.encoders or target.origin.kind == "file":
             experiment = use_training_data(experiment, profile)
         experiment = set_scale(experiment, profile)
         if target.name in ACCEPTANCE_FILES and target.origin.kind == "file":
             experiment = _separate_variant(experiment, target)
         if not experiment.is_packaged:
-            experiment = _identify(experiment, target, profile, is_named=options.runs.name is not None)
+            experiment = _identify(experiment, target, profile, is_named="name" in options.keys)
         if not experiment.has_runs:
             return Built(target, experiment)
 

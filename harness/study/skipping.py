@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import replace
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.experiment.built_in import read_table, table_ids
@@ -33,7 +32,7 @@ class SkippedTargets:
             unsupported = {"grid", "paired", "search", "evaluate"}
             if not FIGURES[figure].takes_rows:
                 unsupported |= {"methods", "encoders"}
-            if keys := sorted(unsupported.intersection(options.to_keys())):
+            if keys := sorted(unsupported.intersection(options.keys)):
                 reason = f"the paper's figure does not support {join_words(keys)}; name a table instead"
                 self.add(f"figure{figure}", reason)
             else:
@@ -42,8 +41,8 @@ class SkippedTargets:
 
     def select_experiments(self, experiments: Sequence[Experiment], options: Options) -> list[Experiment]:
         """Return the experiments that can take these options, or at least their methods."""
-        needs_runs = options.changes_runs or "labels" in options.display or "caption" in options.display
-        row_keys = [key for key in ("methods", "encoders") if key in options.to_keys()]
+        needs_runs = options.changes_runs or options.keys.keys() & {"labels", "caption"}
+        row_keys = [key for key in ("methods", "encoders") if key in options.keys]
         selected = []
         for experiment in experiments:
             if experiment.table and not experiment.has_runs and needs_runs:
@@ -79,11 +78,11 @@ def drop_unfit_encoders(options: Options, target: Experiment) -> Options:
     if not target.table:
         return options
     if not _takes_rows(target, "encoders"):  # `select_experiments` has recorded the reason
-        return options.with_encoders(())
+        return options.with_keys(encoders=None)
 
-    lacking = [name for name in options.runs.encoders if not read_description(name).spec.has_feature_maps]
-    kept = [name for name in options.runs.encoders if name not in lacking]
-    if not lacking or not (kept or options.runs.methods):
+    lacking = [name for name in options.encoders if not read_description(name).spec.has_feature_maps]
+    kept = [name for name in options.encoders if name not in lacking]
+    if not lacking or not (kept or "methods" in options.keys):
         return options
     evaluations = [seed.evaluation_config for seed in expand_experiment(target, PAPER_PROFILE).cell_seeds]
     if not any(evaluation and evaluation.needs_feature_maps for evaluation in evaluations):
@@ -92,5 +91,5 @@ def drop_unfit_encoders(options: Options, target: Experiment) -> Options:
         f"no row for {join_words(lacking)} in {target.name}: the dense tasks need the feature maps of a ResNet"
     )
     rows = set(map(short_name, lacking))
-    labels = {name: text for name, text in options.display.get("labels", {}).items() if name not in rows}
-    return replace(options.with_encoders(kept), display=options.display | {"labels": labels})
+    labels = {name: text for name, text in options.keys.get("labels", {}).items() if name not in rows}
+    return options.with_keys(encoders=kept, labels=labels)

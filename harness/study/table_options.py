@@ -10,7 +10,8 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL
 from harness.config.experiment.copies import read_originals
 from harness.config.experiment.definition import Experiment, ExperimentError, find_recipe
-from harness.config.experiment.display import DISPLAY_OPTIONS, Display
+from harness.config.experiment.display import Display
+from harness.config.experiment.flags import DISPLAY_OPTIONS
 from harness.config.experiment.labels import name_value, value_to_label
 from harness.config.find_files import short_name
 from harness.config.saving import experiment_folder, has_edited_file

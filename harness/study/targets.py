@@ -22,8 +22,9 @@ from typing import Any
 
 from harness.config.experiment.built_in import read_table, table_ids
 from harness.config.experiment.definition import Experiment, is_final_name, is_method_file, name_owner
+from harness.config.experiment.flags import Reference
 from harness.config.experiment.naming import complete_name
-from harness.config.experiment.options import Options, Reference, parse_options, to_plain
+from harness.config.experiment.options import Options, parse_options, to_plain
 from harness.config.experiment.reading import find_experiment, read_experiment, saved_names
 from harness.config.find_files import (
     ACCEPTANCE_FILES,
@@ -82,7 +83,7 @@ def parse_command(targets: Sequence[Target], arguments: Mapping[str, Any]) -> tu
     """Return the targets and the parsed options. The methods among the targets move to the options.
 
     >>> targets, options = parse_command(["table16", "simclr"], {"seeds": 3})
-    >>> targets, options.runs.methods
+    >>> targets, options.keys["methods"]
     (['table16'], ['simclr'])
     """
     given = [target if isinstance(target, Experiment) else str(to_plain(target, "target")) for target in targets]
@@ -100,7 +101,7 @@ def parse_command(targets: Sequence[Target], arguments: Mapping[str, Any]) -> tu
         others = []
 
     options = parse_options({**arguments, "method": [*methods, *of_option]})
-    if not others and (options.runs.methods or options.runs.encoders):
+    if not others and ("methods" in options.keys or options.encoders):
         others = [Experiment()]  # the options give it its rows
     return others, options
 

@@ -280,13 +280,13 @@ def test_a_temperature_of_0_is_refused(table: Callable[[str], None]) -> None:
 
 
 def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
-    """Check the suggestions for an unknown table, profile or cell and the error for SEEDS=0."""
+    """Check the suggestions for an unknown table, profile or cell and the error for no seeds."""
     for arguments, names in (
         (("5b", "labtop"), ["experiments/profiles", "labtop", "laptop"]),
         (("5bb", "laptop"), ["experiments/tables", "table5bb", "table5b"]),
         (("5b", "laptop", None, "simclear"), ["5b", "simclear", "simclr"]),
-        (("5b", "laptop", 0), ["SEEDS=0", 1000]),
-        (("5b", "laptop", 10**9), ["SEEDS=1000000000", 1000]),
+        (("5b", "laptop", 0), ["--seeds", 0, 1000]),
+        (("5b", "laptop", 10**9), ["--seeds", 10**9, 1000]),
     ):
         with raises_naming(ConfigError, *names):
             expand_table(*arguments)

@@ -5,7 +5,8 @@ from harness.config.experiment.definition import (
     NO_EVALUATION,
     Experiment,
 )
-from harness.config.experiment.display import DISPLAY_OPTIONS, Display
+from harness.config.experiment.display import Display
+from harness.config.experiment.flags import DISPLAY_OPTIONS
 from harness.config.find_files import (
     short_name,
 )

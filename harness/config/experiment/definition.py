@@ -251,7 +251,7 @@ class Experiment:
         In a search, the count applies to the final table.
         """
         if not (isinstance(count, int) and 1 <= count <= MAX_SEEDS):
-            raise ConfigError(f"SEEDS={count}: must be 1 to {MAX_SEEDS}")
+            raise ConfigError(f"--seeds: must be 1 to {MAX_SEEDS}, not {count}")
         if self.search:
             return replace(self, search=replace(self.search, seeds=count))
         following = range(max(self.seeds) + 1, max(self.seeds) + count)

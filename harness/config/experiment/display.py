@@ -1,27 +1,11 @@
 """Define how the results of an experiment are shown."""
 
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Literal, TypedDict
+from typing import Annotated, Any, Literal
 
 from harness.specs.metric_names import check_metric_name, read_metric_name
 
-
-class DisplayOptions(TypedDict, total=False):
-    """The keys of `Display` that options can set."""
-
-    labels: Mapping[str, str]
-    caption: str
-    test: Literal["chosen", "all"]
-    baseline: str | os.PathLike[str]
-    differences: bool
-    plus_minus: Literal["range", "std"]
-    matrix: bool
-    wide: bool
-
-
-DISPLAY_OPTIONS = tuple(DisplayOptions.__annotations__)
 _SECTIONS = ("best.labels", "best", "labels")  # their entries are stated, inherited and dropped one by one
 
 

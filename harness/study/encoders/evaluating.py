@@ -54,7 +54,7 @@ def translate_evaluation(
     target = target.with_display(caption="")  # it describes the former evaluation
     if target.evaluate == NO_EVALUATION:
         target = _use_default_evaluation(target)
-    if evaluate := parse_options({"evaluate": options.get("evaluate")}).runs.evaluate:
+    if evaluate := parse_options({"evaluate": options.get("evaluate")}).keys.get("evaluate"):
         target = _drop_unfit_settings(target, [str(name) for name in as_list(evaluate) if name != NO_EVALUATION])
     # `data` would also change the pretraining
     return [target], options | {

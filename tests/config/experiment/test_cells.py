@@ -341,7 +341,7 @@ def test_a_sweep_survives_a_yaml_round_trip(
     [
         ({"name": "5b"}, ["--name", "5b"]),
         ({"name": "../x"}, ["--name", "../x"]),
-        ({"seeds": 0}, ["SEEDS=0", 1000]),
+        ({"seeds": 0}, ["--seeds", 0, 1000]),
         ({"grid": {"a.x": [1, 1]}}, ["--grid", "a.x", "x1"]),
         ({"grid": {"a.x": [1, 1.0]}}, ["--grid", "a.x", "x1"]),
         ({"grid": {"a.x": []}}, ["--grid", "a.x", "[]"]),

@@ -14,7 +14,7 @@ from unittest import mock
 
 import yaml
 
-from harness.config.experiment.display import DISPLAY_OPTIONS
+from harness.config.experiment.flags import DISPLAY_OPTIONS
 from harness.study.output.warnings import WARNINGS_FILE
 from harness.study.report import Report
 from tests.support.stress.cheap_runs import CheapRuns
