@@ -114,6 +114,15 @@ def test_validation_images_are_neighbours_if_there_is_nothing_to_choose(digits: 
     assert found.selection["scores"] == [None]
 
 
+@pytest.mark.parametrize("neighbours", [1, 3])
+def test_a_class_without_votes_is_not_among_the_top_5(neighbours: int, digits: Dataset, tmp_path: Path) -> None:
+    train, (features, labels) = (reference_features(split, digits, encoder(), 16) for split in ("train", "test"))
+    nearest = reference(neighbours).fit(*train).kneighbors(features, return_distance=False)
+    has_vote = (np.asarray(train[1])[nearest] == np.asarray(labels)[:, None]).any(1)
+    found = scored(digits, tmp_path, neighbours=(neighbours,))
+    assert found.results["knn_imagenet.top5"] == pytest.approx(100 * has_vote.mean())
+
+
 def test_a_bank_in_float16(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that features in float16 are stored with 16 bits, and classify like scikit-learn with those of float32."""
     # convolutions in float16 are slow on a CPU, and tests/training/test_precision.py checks their features

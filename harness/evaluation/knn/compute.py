@@ -93,7 +93,10 @@ class KnnClassifier:
         for start in range(0, len(own_rows), VOTE_BATCH):
             rows = own_rows[start : start + VOTE_BATCH]
             votes = self.bank.votes(scored.values[rows].float(), neighbours, self._temperature)
-            tally.add(rows, votes, scored.labels[rows])
+            labels = scored.labels[rows]
+            # A class without votes must not fill up the top 5; the tally counts an image with NaN as wrong.
+            has_vote = votes[:, torch.arange(len(rows), device=cache.device), labels] > 0
+            tally.add(rows, votes.where(has_vote[..., None], torch.nan), labels)
             cache.meter.count_images(plan.world * len(rows))
         tally.gather(self._ranks)
         return tally.results()
