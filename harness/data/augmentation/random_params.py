@@ -163,7 +163,7 @@ def centre_crop_params(height: np.ndarray, width: np.ndarray, style: ViewStyle =
     resized only once, to its final size.
     """
     numerator, denominator = CENTRE_CROP_FRACTION
-    side = np.minimum(height, width) * numerator // denominator
+    side = np.maximum(np.minimum(height, width) * numerator // denominator, 1)
     return _central_square(side, height, width, style)
 
 

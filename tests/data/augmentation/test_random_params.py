@@ -227,6 +227,12 @@ def test_linear_evaluation_only_crops_and_flips() -> None:
     assert d.height.min() < 128
 
 
+def test_the_centre_crop_of_an_image_that_is_one_pixel_high_is_not_empty() -> None:
+    params = centre_crop_params(np.array([1, 1]), np.array([1, 9]))
+    assert [params.top.tolist(), params.left.tolist()] == [[0, 0], [0, 4]]
+    assert params.height.tolist() == params.width.tolist() == [1, 1]
+
+
 def test_the_centre_crop_equals_the_released_code() -> None:
     """Check the centre crop of the evaluation view against numbers from DeepMind's released code.
 
