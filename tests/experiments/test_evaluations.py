@@ -340,6 +340,7 @@ MISTAKES = [
     ("segmentation_voc", "[0.5, 2.0]", "[2.0, 0.5]", ["scales", "[2.0, 0.5]"]),
     ("segmentation_voc", "batch_size: 16", "batch_size: 1", ["batch_size", 2, 1]),
     ("segmentation_voc", "crop: 513", "crop: 0", ["crop", 1, 0]),
+    ("segmentation_voc", "crop: 513", "crop: 512", ["crop", 513, 512]),
     ("segmentation_voc", "3.1623e-2, 1.0e-1]", "1.0e-1, 1.0e-1]", ["learning_rates", "0.1, 0.1"]),
     ("segmentation_voc", "flip_prob: 0.5", "flip_prob: 1.5", ["flip_prob", 0, 1, 1.5]),
     ("segmentation_voc", "steps: 30000", "steps: 0", ["steps", 1, 0]),

@@ -22,6 +22,8 @@ from harness.specs.choice import CandidateGrid, CandidateSpec
 from harness.specs.costs import CostTable, NetworkCost
 from harness.specs.metrics import Metric
 
+STRIDE = 16  # the network aligns each position of its feature maps with every 16th pixel, including the last
+
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentationSpec(CandidateSpec):
@@ -70,7 +72,7 @@ class SegmentationGrid(CandidateGrid):
     Each learning rate gives a candidate, which is a `SegmentationSpec`.
 
     Attributes:
-        crop: the size of the square crop, in pixels.
+        crop: the size of the square crop, in pixels; 1 plus a multiple of 16.
         scales: the range of the scale factor applied before cropping.
         flip_prob: the probability of a horizontal flip.
         learning_rates: the learning rates to try, which are not scaled with the batch size.
@@ -110,6 +112,9 @@ class SegmentationGrid(CandidateGrid):
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "mask")
+        if self.crop % STRIDE != 1:
+            aligned = STRIDE * max(1, round(self.crop / STRIDE)) + 1
+            raise StructureError("crop", f"must be 1 plus a multiple of {STRIDE}, such as {aligned}, not {self.crop}")
         if self.data.train != "train":
             problem = f"{self.data.train} includes images from {self.data.select}, used for selection; use train"
             raise StructureError("data.train", problem)
