@@ -15,7 +15,9 @@ from sklearn.model_selection import PredefinedSplit, cross_val_predict
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import prepare_dataset
+from harness.data.preparation.prepare import prepare_custom_dataset, prepare_dataset
+from harness.data.raw_files.images import decode_image
+from harness.data.raw_files.synthetic import encode_png, write_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
@@ -29,6 +31,7 @@ from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.distributed import Ranks
+from tests.data.test_custom_images import FILES
 from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.logistic_evaluations import (
@@ -282,6 +285,31 @@ def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Pat
     ]
     # rounding may change 3 of 1,297 predictions
     assert evaluation.score(Seal(tmp_path)).selection["scores"] == pytest.approx(truth, abs=0.25)
+
+
+def test_copies_of_an_image_share_a_fold(tmp_path: Path) -> None:
+    """Check copies of a file, and copies of its pixels in another format, by the features that each fit receives."""
+    for number, (name, content) in enumerate(FILES.items()):
+        write_file(tmp_path / "images" / name, content)
+        copy = content if number % 2 else encode_png(decode_image(content))
+        write_file(tmp_path / "images" / f"{name}.png", copy)
+    prepare_custom_dataset("copies", tmp_path, print, tmp_path / "images")
+    dataset = open_dataset("copies", tmp_path)
+    fitted: list[Tensor] = []
+
+    def solver(values: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]) -> Iterator[LogisticFit]:
+        fitted.append(values)
+        yield from fit_regularisation_path(values, labels, classes, strengths)
+
+    strengths = RegularisationRange(count=1, low=1e3, high=1e3)
+    logistic_evaluation(dataset, tmp_path, solver, strengths=strengths, cross_validate_below=2000).score(Seal(tmp_path))
+    *folds, every = fitted
+    distances = torch.cdist(every.double(), every.double())
+    assert len(folds) == 5
+    assert int((distances < 1e-4).sum()) > 1.5 * len(every), "most images have a copy"
+    for values in folds:
+        is_seen = torch.cdist(every.double(), values.double()).amin(1) < 1e-4
+        assert int(is_seen.sum()) == len(values) < len(every)
 
 
 class Killed(BaseException):

@@ -95,9 +95,13 @@ class Dataset:
         """Return how many test images are in a split of another dataset, as they are stored or as they were given."""
         return int(np.isin(self._fingerprints("test"), other._fingerprints(split)).any(axis=0).sum())
 
+    def identify_images(self, split: str) -> Integers:
+        """Return a number for each image of a split, which is equal for images that are stored with the same bytes."""
+        return Beton(self.folder / self.file_name(split)).fingerprints(self.positions(split))
+
     def _fingerprints(self, split: str) -> Integers:
         """Return a row with the fingerprints of a split's stored images, and one for their originals if it is known."""
-        rows = [Beton(self.folder / self.file_name(split)).fingerprints(self.positions(split))]
+        rows = [self.identify_images(split)]
         if ORIGINALS_FILE in self.manifest.files:
             rows.append(np.frombuffer(read_file(self.folder / ORIGINALS_FILE), "<i8")[self.image_numbers(split)])
         return np.stack(rows)

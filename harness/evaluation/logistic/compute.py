@@ -121,18 +121,19 @@ class LogisticEvaluation:
 
     def _cross_validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
         """Yield for each strength a fold's fit, unconverged if any is, and the out-of-fold metrics."""
-        data, classes = self.spec.data, self._cache.dataset.classes
+        data, dataset = self.spec.data, self._cache.dataset
         pooled = self._cache.read(data.train).concatenate(self._cache.read(data.select))
         order = pooled.labels.argsort(stable=True)  # dealing the images out in this order stratifies the folds
         features = LabelledFeatures(pooled.values[order], pooled.labels[order])
-        folds = torch.arange(len(order), device=order.device) % FOLDS
+        images = np.concatenate([dataset.identify_images(split) for split in (data.train, data.select)])
+        folds = torch.tensor(_deal_into_folds(images[order.tolist()].tolist()), device=order.device)
         paths = []
         for fold in range(FOLDS):
             rest = folds != fold
-            paths.append(self._solver(features.values[rest], features.labels[rest], classes, strengths))
+            paths.append(self._solver(features.values[rest], features.labels[rest], dataset.classes, strengths))
         for fits in zip(*paths, strict=True):
             worst = min(fits, key=lambda fit: fit.converged)
-            metrics = self._score_fits(fits, features) if all(_is_finite(fit) for fit in fits) else {}
+            metrics = self._score_fits(fits, features, folds) if all(_is_finite(fit) for fit in fits) else {}
             yield worst, metrics
 
     def _resume_choice(self, seal: Seal) -> dict[str, object] | None:
@@ -174,13 +175,16 @@ class LogisticEvaluation:
         broadcast_from_rank0(lambda: self._note_absent(test))
         return broadcast_from_rank0(lambda: self._score_fits([self._final_fit], self._cache.read(test)))
 
-    def _score_fits(self, fits: Sequence[LogisticFit], features: LabelledFeatures) -> dict[str, float]:
-        """Return the metrics of a classifier on some images; those of several folds take the images in turns."""
+    def _score_fits(
+        self, fits: Sequence[LogisticFit], features: LabelledFeatures, folds: Tensor | None = None
+    ) -> dict[str, float]:
+        """Return the metrics of one classifier on some images; with `folds`, each fit scores the images of its fold."""
         data = self._cache.dataset
         every_row = torch.arange(len(features.labels), device=self._cache.device)
         tally = build_tally(data.facts.record, 1, len(features.labels), data.classes, self._cache.device)
         for fold, fit in enumerate(fits):
-            for rows in every_row[fold :: len(fits)].split(SCORE_BATCH):
+            own_rows = every_row if folds is None else every_row[folds == fold]
+            for rows in own_rows.split(SCORE_BATCH):
                 logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
                 tally.add(rows, logits[None], features.labels[rows])
         (metrics,) = tally.results()
@@ -209,6 +213,12 @@ class LogisticEvaluation:
 def log_spaced_strengths(limits: RegularisationRange) -> tuple[float, ...]:
     """Return the regularisation strengths from the weakest to the strongest, evenly spaced on a logarithmic scale."""
     return tuple(np.geomspace(limits.low, limits.high, limits.count).tolist())
+
+
+def _deal_into_folds(images: Sequence[int]) -> list[int]:
+    """Give the images to the folds in turn. A copy joins its original, so that no fit is scored on what it has seen."""
+    folds = {image: turn % FOLDS for turn, image in enumerate(dict.fromkeys(images))}
+    return [folds[image] for image in images]
 
 
 def _candidate_name(strength: float) -> str:
