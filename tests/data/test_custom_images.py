@@ -191,7 +191,7 @@ def _only_tested(folder: Path) -> None:
 
 
 def _other_splits(folder: Path) -> None:
-    for part in ("Training", "Testing"):
+    for part in ("seen", "unseen"):
         shutil.copytree(folder / "rose", folder / part / "rose")
 
 
@@ -216,7 +216,7 @@ def _few(folder: Path) -> None:
         (_flat, [LAYOUT]),
         (_mixed, ["daisy", "validation"]),
         (_only_tested, ["rose"]),
-        (_other_splits, ["images/Testing", LAYOUT]),
+        (_other_splits, ["images/seen", LAYOUT]),
         (
             lambda folder: write_file(folder / "rose/3.jpg", b"text"),
             ["rose/3.jpg", "--skip-broken"],
@@ -381,7 +381,7 @@ def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
     assert len(source.names) > 50
     found = [source.classes[label] for label in source.labels]
     assert found == [TRUE_CLASSES[bytes(source.image(number))] for number in range(len(found))]
-    assert tells(said, "part-0.parquet", "part-1.parquet")
+    assert tells(said, folder / "part-0.parquet", folder / "part-1.parquet")
 
 
 def test_the_order_of_class_lists_makes_no_new_dataset(folder: Path) -> None:
@@ -488,7 +488,7 @@ def write_flat(folder: Path) -> Path:
 
 def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> None:
     for number, (name, content) in enumerate(FILES.items()):
-        subfolder = "test/2020/" if number % 2 else ""
+        subfolder = "old/2020/" if number % 2 else ""
         write_file(tmp_path / "nested" / (subfolder + name), content)
     images = list(FILES.values())
     data = tmp_path / "data"

@@ -17,6 +17,7 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.folders import dataset_root
+from harness.data.raw_files.split_names import split_of_name
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import balanced_subset
 from harness.data.storage.targets import ABSENT, PRESENT, encode_labels
@@ -25,17 +26,16 @@ from harness.specs.datasets import DatasetFacts, name_copy_split
 if TYPE_CHECKING:
     from harness.data.raw_files.parquet import ParquetImages
 
-FILE_PATTERNS = {"train": "train*.parquet", "valid": "val*.parquet", "test": "test*.parquet"}
 # Copies of FGVC-Aircraft and Birdsnap have several columns of classes, of which the paper uses these.
 FINE_LABEL_COLUMNS = ("variant", "common")
 
 
 def find_parquet_files(source: Path) -> dict[str, list[Path]]:
     """Return the files of each split that has any; without test files, the validation files are the test split."""
-    root = dataset_root(source, "data")
+    every = sorted(dataset_root(source, "data").glob("*.parquet"))
     files = {}
-    for split, pattern in FILE_PATTERNS.items():
-        if found := sorted(root.glob(pattern)):
+    for split in SPLITS:
+        if found := [file for file in every if split_of_name(file.name) == split]:
             files[split] = found
     if "valid" in files and "test" not in files:
         files["test"] = files.pop("valid")
@@ -53,7 +53,7 @@ def read_parquet_copy(files: Mapping[str, Sequence[Path]], original: DatasetFact
     every = [file for part in files.values() for file in part]
     for split in ("train", "test"):
         if split not in files:
-            raise _make_error(f"{every[0].parent} contains no file {FILE_PATTERNS[split]}")
+            raise _make_error(f"{every[0].parent} contains no parquet file with {split} in its name")
     is_multi_label = original.record == "labels"
     columns = (parquet.LABEL_LIST_COLUMN,) if is_multi_label else (*FINE_LABEL_COLUMNS, *parquet.LABEL_COLUMNS)
     rows = parquet.ParquetImages(every, _make_error, label_columns=columns)

@@ -23,7 +23,7 @@ from harness.core.files import is_listed, is_storage_failure, retry_read, shared
 from harness.core.job_progress import record_job_progress
 from harness.core.lease import hold_lease
 from harness.core.parallel_map import parallel_map
-from harness.core.text import Say, format_bytes
+from harness.core.text import Say, escape_controls, format_bytes
 from harness.data.preparation.convert import ImageConverter, JournaledWriter, ProgressCallback
 from harness.data.preparation.custom import PARQUET_SOURCE, read_custom_images
 from harness.data.preparation.parquet_copy import find_parquet_files, read_parquet_copy
@@ -259,6 +259,8 @@ def _read_files(name: str, folder: Path, say: Say) -> tuple[SourceDataset, Datas
         if not files:
             raise
     source, split_id = read_parquet_copy(files, original)
+    for split, paths in files.items():
+        say(escape_controls(f"{name}: {split} split: {', '.join(path.name for path in paths)}"))
     say(f"{name}: these parquet files are a copy of the dataset; runs on it get separate keys and a note in tables")
     return source, find_copy(name, split_id) or original
 

@@ -22,9 +22,8 @@ from harness.core.errors import DataError
 from harness.core.files import is_folder
 from harness.core.text import Say, pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
+from harness.data.raw_files.split_names import split_of_name
 
-# the names of folders and files that contain a split
-SPLIT_BY_FOLDER_NAME = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}
 IMAGE_SUFFIXES = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".pjpeg", ".mpo"),
     *(".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm", ".pbm", ".pnm"),
@@ -55,8 +54,8 @@ def has_subfolders(root: Path) -> bool:
     return any(not folder.name.startswith(".") and is_folder(folder) for folder in root.glob("*"))
 
 
-def list_class_folders(root: Path, say: Say) -> list[tuple[str, str, Path]]:
-    """Return the split, class and file of each image; images in subfolders of a class belong to this class."""
+def list_class_folders(root: Path, say: Say) -> dict[Path, list[Path]]:
+    """Return the images in the folder of each class; images in its subfolders belong to this class."""
     left_out: _LeftOut = defaultdict(list)
     images = {}
     try:
@@ -74,14 +73,13 @@ def list_class_folders(root: Path, say: Say) -> list[tuple[str, str, Path]]:
             raise DataError(f"{folder} contains no images", LAYOUT)
     if root in tops:
         _refuse_unknown_splits(images)
-    rows = []
-    deep = []
-    for folder, files in images.items():
-        rows += [(tops[folder.parent], folder.name, file) for file in files]
-        deep += [file for file in files if file.parent != folder]
+        for folder in images:
+            if split_of_name(folder.name) in ("valid", "test"):
+                say(f"{folder.name}/ is a class and not a split, because it contains no folders of classes")
+    deep = [file for folder, files in images.items() for file in files if file.parent != folder]
     if deep:
         say(f"{len(deep)} images are in subfolders of their class, such as {deep[0].relative_to(root)}")
-    return rows
+    return images
 
 
 def list_image_names(root: Path, say: Say) -> list[str]:
@@ -103,18 +101,18 @@ def _tell_of_left_out(root: Path, left_out: _LeftOut, say: Say) -> None:
         say(f"left out: {len(paths)} {reason}{suffixes}, such as {paths[0].relative_to(root)}")
 
 
-def _find_split_folders(root: Path) -> dict[Path, str]:
-    """Return the folders that contain the folders of classes, each with its split."""
-    folders = {folder.name: folder for folder in _subfolders(root)}
-    # `train` can also be a class, such as a class of vehicles
-    has_only_splits = all(name in SPLIT_BY_FOLDER_NAME for name in folders)
-    named_like_splits = [folders[name] for name in SPLIT_BY_FOLDER_NAME if name in folders]
-    if not has_only_splits and not any(_subfolders(folder) for folder in named_like_splits):
-        return {root: "train"}
-    if others := folders.keys() - SPLIT_BY_FOLDER_NAME:
-        problem = f"{root} has the folder {min(others)} next to the split folders"
-        raise DataError(problem, f"remove it, or rename it to one of {', '.join(SPLIT_BY_FOLDER_NAME)}")
-    return {folder: SPLIT_BY_FOLDER_NAME[name] for name, folder in folders.items()}
+def _find_split_folders(root: Path) -> list[Path]:
+    """Return the folders that contain the folders of classes: those of the splits, or else the root itself."""
+    splits = {folder: split_of_name(folder.name) for folder in _subfolders(root)}
+    others = [folder for folder, split in splits.items() if split is None]
+    has_only_splits = not others and len(set(splits.values())) > 1
+    # a folder without subfolders can also be a class, such as `bullet_train` or `test_tube`
+    if not has_only_splits and not any(_subfolders(folder) for folder, split in splits.items() if split):
+        return [root]
+    if others:
+        problem = f"{root} has the folder {others[0].name} next to the split folders"
+        raise DataError(problem, "remove it, or put train, validation or test into its name")
+    return list(splits)
 
 
 def _subfolders(path: Path) -> list[Path]:
@@ -148,7 +146,7 @@ def _walk_images(folder: Path, left_out: _LeftOut, linked_levels: int = 0) -> It
 
 
 def _refuse_unknown_splits(images: dict[Path, list[Path]]) -> None:
-    """Raise DataError for folders such as `Training/rose` and `Testing/rose`, whose splits would become classes.
+    """Raise DataError for folders such as `seen/rose` and `unseen/rose`, whose splits would become classes.
 
     Such a folder has no images of its own, and one of its subfolders is named like a class, or like a subfolder of
     another such folder.

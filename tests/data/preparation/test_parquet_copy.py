@@ -10,7 +10,7 @@ import pytest
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.core.errors import DataError
-from harness.data.preparation.parquet_copy import FILE_PATTERNS, find_parquet_files, read_parquet_copy
+from harness.data.preparation.parquet_copy import find_parquet_files, read_parquet_copy
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -76,7 +76,7 @@ def test_an_image_may_have_several_classes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("sizes", "to_label", "names"),
     [
-        ({"train": 25}, int, [FILE_PATTERNS["test"]]),
+        ({"train": 25}, int, ["test"]),
         (FEWER, lambda label: label % 4, [4, 5]),
         (FEWER, lambda label: label - 1, ["train-00000-of-00001.parquet", 0]),
         (FEWER, float, []),
