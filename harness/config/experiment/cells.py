@@ -27,7 +27,7 @@ from harness.config.settings.layers import Assignment, Layer
 from harness.config.settings.method_settings import read_method_settings
 from harness.config.settings.names import EVALUATION_PREFIX, VIEWS
 from harness.config.settings.profile import replace_bfloat16
-from harness.config.settings.search import NUMBER_PATTERN, SearchRange
+from harness.config.settings.search import expand_range
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.method_file import MethodFile
@@ -37,7 +37,6 @@ UNTRAINED_CELL = "untrained"
 BEST_CELL = "best"  # alias for the cell with the best validation score
 # cell ids appear unescaped in file names, LaTeX macros, MLflow tags and addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[\w.+-]+")
-_RANGE = re.compile(rf"(log|linear):{NUMBER_PATTERN}:{NUMBER_PATTERN}:(\d{{1,4}})")
 MAX_CELLS = 10_000  # a larger sweep is almost certainly a typo
 _EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
 
@@ -431,16 +430,9 @@ def _list_paired(experiment: Experiment) -> list[Combination]:
 
 def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequence[Any]:
     """Return the listed values, or expand a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
-    if isinstance(declared, list) and declared:
-        return declared
-    match = _RANGE.fullmatch(declared) if isinstance(declared, str) else None
-    if match is not None:
-        low = float(match[2])
-        high = float(match[3])
-        count = int(match[4])
-        is_linear = match[1] == "linear" and math.isfinite(high - low)
-        if count > 1 and (is_linear or (min(low, high) > 0 and 0 < high / low < math.inf)):
-            return [SearchRange(match[1], low, high).pick_value(step / (count - 1)) for step in range(count)]
+    values = expand_range(declared) if isinstance(declared, str) else declared
+    if isinstance(values, list) and values:
+        return values
     raise experiment.error(
         key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {declared!r}"
     )

@@ -1,4 +1,4 @@
-"""Define the search space of a hyperparameter search, and list its trials."""
+"""Turn ranges into values: the evenly spaced values of a grid, and the trials of a hyperparameter search."""
 
 import math
 import re
@@ -12,6 +12,7 @@ from harness.core.from_dict import StructureError
 
 NUMBER_PATTERN = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(1-)?(log|linear|int):{NUMBER_PATTERN}:{NUMBER_PATTERN}")
+_GRID_RANGE = re.compile(rf"(log|linear):{NUMBER_PATTERN}:{NUMBER_PATTERN}:(\d{{1,4}})")
 MAX_REPEATED_DRAWS = 100  # the search space counts as exhausted after this many consecutive duplicates
 
 
@@ -58,18 +59,58 @@ class SearchRange:
         return self.distribution == "linear" or math.ceil(self.low) <= self.high
 
     def pick_value(self, share: float) -> float | int:
-        """Return the value at the quantile `share` in [0, 1), rounded to three significant digits."""
-        if self.distribution == "log":
-            drawn = self.low * (self.high / self.low) ** share
-        elif self.distribution == "linear":
-            drawn = self.low + share * (self.high - self.low)
-        else:
+        """Return the value of a trial at the quantile `share` in [0, 1)."""
+        if self.distribution == "int":
             first = math.ceil(self.low)
-            count = math.floor(self.high) + 1 - first
-            drawn = first + int(share * count)
-        if self.complement:
-            return round(1 - round_to_three_digits(drawn), 12)
-        return round_to_three_digits(drawn)
+            drawn: float = first + int(share * (math.floor(self.high) + 1 - first))
+        else:
+            drawn = self.shorten(self.interpolate(share), digits=3)
+        return _as_written(round(1 - drawn, 12) if self.complement else drawn)
+
+    def interpolate(self, share: float) -> float:
+        if self.distribution == "log":
+            return float(self.low * (self.high / self.low) ** share)
+        offset = share * (self.high - self.low)
+        return 0.0 if math.isclose(offset, -self.low) else self.low + offset
+
+    def shorten(self, value: float, digits: int) -> float:
+        """Round a value within the range, so that tables can show the value that is trained.
+
+        The significant digits are counted from the value, or from the width of the range if that is smaller.
+
+        >>> SearchRange("linear", 0, 1).shorten(2 / 3, 3), SearchRange("linear", 0.99, 0.9999).shorten(0.9996543, 3)
+        (0.667, 0.99965)
+        """
+        scale = min(abs(value), self.high - self.low) or 1
+        rounded = round(value, digits - 1 - math.floor(math.log10(scale)))
+        return min(max(rounded, self.low), self.high)
+
+
+def expand_range(text: str) -> list[float | int]:
+    """Return the distinct values of a grid's range, including both ends; an empty list if the range is invalid.
+
+    Only a value that cannot be written in eight digits is shortened.
+
+    >>> expand_range("log:0.01:1:5"), expand_range("log:4096:256:5")
+    ([0.01, 0.0316, 0.1, 0.316, 1], [4096, 2048, 1024, 512, 256])
+    """
+    match = _GRID_RANGE.fullmatch(text)
+    if match is None:
+        return []
+    first, last = float(match[2]), float(match[3])
+    count = int(match[4])
+    span = SearchRange(match[1], min(first, last), max(first, last))
+    if count < 2 or not span.has_values:
+        return []
+    for digits in range(3, 12):  # more digits if neighbours would merge
+        values = {first, last}
+        for step in range(1, count - 1):
+            exact = span.interpolate(step / (count - 1))
+            short = float(f"{exact:.8g}")
+            values.add(short if math.isclose(short, exact, rel_tol=1e-13) else span.shorten(exact, digits))
+        if len(values) == count:
+            return sorted(map(_as_written, values), reverse=first > last)
+    return []
 
 
 def list_trials(search: SearchConfig) -> list[dict[str, Any]]:
@@ -124,5 +165,8 @@ def _parse_dimension(setting: str, values: Any) -> SearchRange | list[Any]:
 
 def round_to_three_digits(value: float) -> float | int:
     """Round a value to three digits, so that tables show the value that is used; whole numbers become integers."""
-    rounded = float(f"{value:.3g}")
-    return int(rounded) if rounded.is_integer() else rounded
+    return _as_written(float(f"{value:.3g}"))
+
+
+def _as_written(value: float) -> float | int:
+    return int(value) if value.is_integer() else value

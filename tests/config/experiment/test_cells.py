@@ -311,7 +311,7 @@ def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None
 
 
 def test_ranges_match_numpy() -> None:
-    """Check the values of logarithmic and linear ranges, which are rounded to three digits."""
+    """Check the values of logarithmic and linear ranges. Long values are shortened to three digits."""
     log = [one["a"] for one in combinations(grid={"a": "log:0.003:2:7"})]
     linear = [one["a"] for one in combinations(grid={"a": "linear:10:50:5"})]
     np.testing.assert_allclose(log, np.geomspace(0.003, 2, 7), rtol=5e-3)

@@ -5,8 +5,10 @@ from typing import Any
 
 import numpy as np
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from harness.config.settings.search import SearchConfig, list_trials, parse_search_space
+from harness.config.settings.search import SearchConfig, expand_range, list_trials, parse_search_space
 from harness.core.from_dict import StructureError
 from tests.support.messages import raises_naming
 
@@ -71,3 +73,40 @@ def test_more_trials_extend_the_list_until_every_combination_is_in_it_once() -> 
 def test_a_range_without_values_is_refused_with_its_setting(told: Any) -> None:
     with raises_naming(StructureError, "a.b", str(told).strip("[]")):
         parse_search_space({"a.b": told})
+
+
+@pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ("linear:0.99:0.9999:5", [0.99, 0.992475, 0.99495, 0.997425, 0.9999]),
+        ("log:256:4096:5", [256, 512, 1024, 2048, 4096]),
+        ("linear:1024:4096:4", [1024, 2048, 3072, 4096]),
+        ("linear:0.2:-0.1:4", [0.2, 0.1, 0, -0.1]),
+        ("log:0.12345:0.98765:2", [0.12345, 0.98765]),
+    ],
+)
+def test_a_grid_has_the_exact_values_of_its_range(text: str, values: list[float]) -> None:
+    assert repr(expand_range(text)) == repr(values)  # `repr` tells 1024 from 1024.0
+
+
+ENDS = st.lists(st.integers(1, 99_999).map(lambda number: number / 10_000), min_size=2, max_size=2, unique=True)
+
+
+@given(st.sampled_from(["linear", "log"]), ENDS, st.integers(2, 300))
+def test_a_grid_has_both_ends_and_distinct_values_near_numpys(kind: str, ends: list[float], count: int) -> None:
+    first, last = ends
+    values = expand_range(f"{kind}:{first}:{last}:{count}")
+    assert (values[0], values[-1], len(set(values))) == (first, last, count)
+    assert (min(values), max(values)) == (min(ends), max(ends))
+    exact = np.linspace(first, last, count) if kind == "linear" else np.geomspace(first, last, count)
+    assert all(np.abs(values - exact) <= 0.0051 * np.minimum(exact, abs(last - first)))
+
+
+@pytest.mark.parametrize(
+    ("text", "low", "high"),
+    [("linear:0.99:0.9999", 0.99, 0.9999), ("log:0.12345:0.12549", 0.12345, 0.12549), ("int:1001:1064", 1001, 1064)],
+)
+def test_the_trials_of_a_narrow_range_are_distinct_and_inside_it(text: str, low: float, high: float) -> None:
+    values = [trial["x"] for trial in list_trials(SearchConfig(over={"x": text}, trials=64))]
+    assert len(set(values)) == 64
+    assert low <= min(values) < max(values) <= high
