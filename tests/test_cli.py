@@ -80,6 +80,11 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("plan 5b --jsno", ["--jsno", "--json", "harness plan --help"]),
         ("explain table5b byol", ["byol", "harness explain --help"]),
         ("plan 5b --seeds 0", ["--seeds", 1, 0]),
+        ("sweep --method byol --grid predictor_lr_multiplier=1 2 10", ["predictor_lr_multiplier=1", "table2"]),
+        ("sweep --grid augmentations=crop_only byol", ["--grid", "crop_only", "byol"]),
+        ("run 1a --cell byol simclr", ["--cell", "byol", "simclr"]),
+        ("sweep byol --paired lr=0.2,0.4 epochs=20,10", ["--paired", "epochs=20,10"]),
+        ("sweep byol epochs=20,10 --paired lr=0.2,0.4", ["--paired", "optimizer.base_lr"]),
         ("plan table5bb", ["5bb", "5b"]),
         ("plan tabel5b", ["tabel5b", "table5b"]),
         ("report figrue4", ["figrue4", "figure4"]),
@@ -95,6 +100,11 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
 )
 def test_an_invalid_command_gives_one_line_and_exit_code_2(fails: Fails, arguments: str, names: list[object]) -> None:
     assert mentions(fails(*arguments.split()), *names)
+
+
+@pytest.mark.parametrize("option", ["--grid=tau=0.9", "--grid=augmentations=byol,crop_only", "--set=optimizer=lars"])
+def test_a_target_may_follow_a_complete_value(option: str) -> None:
+    assert parse_arguments(["plan", option, "simclr"]).targets == ["simclr"]
 
 
 @pytest.mark.parametrize(("arguments", "other"), [("stauts", "report"), ("plan tabel5b", "1a")])
@@ -200,7 +210,7 @@ def test_explain_and_report_before_the_first_run(
 
 PLANS = """
 import sys
-from harness.cli import main
+from harness.cli import parse_arguments, main
 assert main(["list"]) == 0
 assert main(["plan", "table5b", "--profile", "imagenet", "--runs"]) == 0
 print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "pandas", "numba"}))
@@ -249,7 +259,7 @@ def test_report_does_not_list_the_options_of_training_but_takes_them(capsys: pyt
 
 LIBRARIES_OF_A_COMMAND = """
 import sys
-from harness.cli import main
+from harness.cli import parse_arguments, main
 try:
     main(sys.argv[1:])
 finally:
@@ -263,7 +273,7 @@ def test_the_help_waits_for_no_library() -> None:
 
 
 def test_letters_that_the_terminal_lacks_become_question_marks() -> None:
-    code = "import sys; from harness.cli import main; sys.exit(main(['report', '5b', '--seeds', '1']))"
+    code = "import sys; from harness.cli import parse_arguments, main; sys.exit(main(['report', '5b', '--seeds', '1']))"
     told = subprocess.run(
         [sys.executable, "-c", code],
         capture_output=True,

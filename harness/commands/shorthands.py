@@ -4,7 +4,6 @@ import difflib
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import NoReturn
 
 from harness.core.errors import PORTING_ADVICE, ConfigError
 
@@ -26,6 +25,7 @@ _OPTION_SYNONYMS = {
 }
 # `table5b`, `5b` or `figure3a`; `harness tables` is more likely a request for a list than for every run
 TABLE_NAME = re.compile(r"(table|figure)(?!s$).+|\d+[a-z]?")
+_LIST_OPTIONS = ("--grid", "--paired", "--over", "--cell")
 _MULTIRUN_FLAGS = ("-m", "--multirun")  # Hydra needs one of them for a sweep
 _ASSIGNMENT = re.compile(r"\+{0,2}([A-Za-z_][\w.-]*)=(.+)")  # Hydra's overrides may start with + or ++
 # in assignments such as `seed=1`, these names refer to command-line options rather than settings
@@ -76,8 +76,8 @@ def expand_shorthands(words: Sequence[str], own: Mapping[str, bool]) -> tuple[li
         if not (equals or is_flag) and remaining and not re.fullmatch(r"--\S+", remaining[0]):
             equals = "="
             value = remaining.pop(0)
-        if targets and value and remaining and re.fullmatch(r"\d[\d.,e-]*", remaining[0]):
-            _refuse_second_value(value, remaining[0])
+        if value and remaining:
+            _refuse_second_value(option, value, remaining[0])
         if option == "--config" and value:
             targets.append(value)
         elif _is_own(option, own):
@@ -132,12 +132,22 @@ def _split_option(option: str, value: str) -> list[str]:
     return [f"{option}={value}"]
 
 
-def _refuse_second_value(value: str, number: str) -> NoReturn:
-    """Refuse `--grid epochs=1 3`, whose last number would otherwise name Table 3."""
-    raise ConfigError(
-        f"the number {number} follows the value {value}",
-        f"separate the values of --grid by commas without spaces, or write table{number} if you mean a table",
-    )
+def _refuse_second_value(option: str, value: str, word: str) -> None:
+    """Raise ConfigError if the word after an option's value could be meant for that option too."""
+    if re.fullmatch(r"\.?\d[\d.,e-]*", word):  # `--grid epochs=1 3` would name Table 3
+        raise ConfigError(
+            f"the number {word} follows the value {value}",
+            f"separate values by commas without spaces, or write table{word} if you mean a table",
+        )
+    if _ASSIGNMENT.fullmatch(word):
+        if option == "--paired" and _has_several(word):
+            raise ConfigError(f"{word} follows --paired {value}", "write --paired or --grid before it")
+        return
+    is_target = not (word.startswith("-") or TABLE_NAME.fullmatch(word))
+    is_complete = value[-1].isdigit() or (_has_several(value) and not value.endswith(","))
+    if option in _LIST_OPTIONS and is_target and not is_complete:  # `--grid augmentations=crop_only byol`
+        remedy = f"separate values by commas without spaces, or write {word} before {option} if it is a target"
+        raise ConfigError(f"{word} follows {option} {value}", remedy)
 
 
 def _is_own(option: str, own_options: Collection[str]) -> bool:
