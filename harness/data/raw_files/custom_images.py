@@ -20,7 +20,7 @@ from PIL import ExifTags, Image, ImageOps
 
 from harness.core.errors import DataError
 from harness.core.files import is_folder
-from harness.core.text import Say, pluralize
+from harness.core.text import Say, escape_controls, pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
 from harness.data.raw_files.split_names import split_of_name
 
@@ -73,9 +73,7 @@ def list_class_folders(root: Path, say: Say) -> dict[Path, list[Path]]:
             raise DataError(f"{folder} contains no images", LAYOUT)
     if root in tops:
         _refuse_unknown_splits(images)
-        for folder in images:
-            if split_of_name(folder.name) in ("valid", "test"):
-                say(f"{folder.name}/ is a class and not a split, because it contains no folders of classes")
+        _tell_of_classes_named_like_splits(images, say)
     deep = [file for folder, files in images.items() for file in files if file.parent != folder]
     if deep:
         say(f"{len(deep)} images are in subfolders of their class, such as {deep[0].relative_to(root)}")
@@ -99,6 +97,12 @@ def _tell_of_left_out(root: Path, left_out: _LeftOut, say: Say) -> None:
     for reason, paths in left_out.items():
         suffixes = f" ({_count_suffixes(paths)})" if reason == NO_IMAGES else ""
         say(f"left out: {len(paths)} {reason}{suffixes}, such as {paths[0].relative_to(root)}")
+
+
+def _tell_of_classes_named_like_splits(folders: Iterable[Path], say: Say) -> None:
+    for folder in folders:
+        if split_of_name(folder.name) in ("valid", "test"):
+            say(f"{escape_controls(folder.name)}/ is a class and not a split, because it has no folders of classes")
 
 
 def _find_split_folders(root: Path) -> list[Path]:
