@@ -17,7 +17,7 @@ from harness.execution.compile_check import check_compilation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, refuse_weeks_on_cpus, write_specs
-from harness.launch.progress import Progress
+from harness.launch.progress import PreliminaryReport, Progress
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue
 from harness.planning.gpus import list_compile_checks, predict_resources, summarize_gpus
 from harness.planning.machines import extra_gpu_resources, list_local_gpus
@@ -51,8 +51,10 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
 
     queue = RunQueue(plan, site.store)
     stop = threading.Event()
+    # Reports and runs import the same libraries on first use, which fails if two threads do it at once.
+    report = PreliminaryReport(queue, say, on_result)
     # a live display would hide the pdb prompt
-    with DriverShutdown() as shutdown, Progress(queue, say, on_result, redraws=False):
+    with DriverShutdown() as shutdown, Progress(queue, say, redraws=False):
         shutdown.let_runs_finish(stop.set, say)
         while queue.left and not stop.is_set():
             run = next(queue.list_ready(), None)
@@ -64,6 +66,7 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
                 own = resources[run.key]
                 own_context = replace(context, threads=own.cpus, recomputes=own.recomputes, compiles=own.compiles)
                 _execute_group(group, own_context, queue, stop)
+            report.update()
         shutdown.raise_if_stopped()
     return Outcome(queue.ended, queue.errors, gpus)
 

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Self
 
 from rich.console import Console
@@ -243,7 +244,7 @@ class Progress:
     ) -> None:
         self._queue = queue
         self._say = say
-        self._on_result = on_result
+        self._report = PreliminaryReport(queue, say, on_result)
         self._console = Console(markup=False)
         self._redraws = redraws and self._console.is_terminal
         self._run_statuses = {run.key: RunStatus(run, run.status, None) for run in queue.plan.runs}
@@ -261,8 +262,6 @@ class Progress:
         self._said_ends: set[str] = set()
         self._said_notes: set[str] = set()
         self._stalled_kinds: set[str] = set()
-        self._has_new_result = False
-        self._next_call_at = 0.0
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="progress", daemon=True)
 
@@ -293,7 +292,7 @@ class Progress:
                     live.update(Text("\n".join([self._summarize(), *rows])))
                 else:
                     self.say_status(running)
-                self._pass_on_results()
+                self._report.update()
                 self._queue.look_for_progress()  # now, because a job may be killed before its runs end
 
     def _choose_pause_s(self) -> float:
@@ -321,8 +320,6 @@ class Progress:
             self._said_ends.add(key)
             run = self._run_statuses[key].run
             run_status = self._read(run, status)
-            if not run.spec.is_candidate:
-                self._has_new_result = True
             if (
                 run_status.progress is None and status != "failed" and not run_status.divergence
             ):  # the run never started
@@ -422,17 +419,27 @@ class Progress:
             parts.append(f"{others} more running")
         self._say("; ".join(parts))
 
-    def _pass_on_results(self) -> None:
+
+class PreliminaryReport:
+    """Calls `on_result` if there are new results while runs remain, with pauses that limit its share of the time."""
+
+    def __init__(self, queue: RunQueue, say: Say, on_result: Callable[[], None] | None) -> None:
+        self._queue = queue
+        self._say = cache(say)  # says each line once
+        self._on_result = on_result
+        self._with_results = {run.key for run in queue.plan.runs if not run.spec.is_candidate}
+        self._reported: set[str] = set()
+        self._next_call_at = 0.0
+
+    def update(self) -> None:
         began = time.monotonic()
-        if not (self._on_result and self._has_new_result and self._queue.left) or began < self._next_call_at:
+        ended = self._with_results.intersection(dict(self._queue.ended))
+        if not (self._on_result and self._queue.left) or ended == self._reported or began < self._next_call_at:
             return
-        self._has_new_result = False
+        self._reported = ended
         try:
             self._on_result()
         except Exception as error:  # a failed preliminary report must not end days of training
-            line = f"could not report the preliminary results ({describe_error(error)}); the runs continue"
-            if line not in self._said_notes:
-                self._said_notes.add(line)
-                self._say(line)
+            self._say(f"could not report the preliminary results ({describe_error(error)}); the runs continue")
         now = time.monotonic()
         self._next_call_at = now + max(MIN_PAUSE_S, PAUSE_FACTOR * (now - began))

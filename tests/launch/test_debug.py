@@ -5,6 +5,7 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -80,6 +81,17 @@ def test_runs_train_on_the_gpu_if_there_is_one(
     execute_in_process(plan_cell(), site, print)
     assert [call.args[1].device for call in execute.call_args_list] == [device, device]
     assert self_test.call_count == len(gpus[:1])
+
+
+def test_preliminary_tables_are_written_between_runs_and_not_by_another_thread(
+    plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two threads that import pandas at the same time can see it partially initialised."""
+    monkeypatch.setattr(debug, "list_local_gpus", list)
+    monkeypatch.setattr(debug, "execute_run", execute := Mock(return_value=Mock(state="done")))
+    calls = []
+    execute_in_process(plan_cell(), site, print, lambda: calls.append((execute.call_count, threading.current_thread())))
+    assert calls == [(1, threading.current_thread())]
 
 
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, run_context: RunContext) -> None:
