@@ -28,8 +28,9 @@ from harness.training.loop import Stopped
 
 
 def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[], None] | None = None) -> Outcome:
-    """Run sequentially, on the first GPU if there is one, without retries or early stopping.
+    """Run sequentially, on the first GPU if there is one, without retries.
 
+    A trial that its search stops is trained to its end, but not evaluated.
     Raises KeyboardInterrupt after a signal, or if the user quits pdb.
     """
     check_imported_encoders(plan, site.store)
@@ -65,7 +66,7 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
                     say(f"running: {', '.join(map(run_title, group))}")
                 own = resources[run.key]
                 own_context = replace(context, threads=own.cpus, recomputes=own.recomputes, compiles=own.compiles)
-                _execute_group(group, own_context, queue, stop)
+                _execute_group(group, replace(own_context, has_rivals=run.has_rivals), queue, stop)
             report.update()
         shutdown.raise_if_stopped()
     return Outcome(queue.ended, queue.errors, gpus)

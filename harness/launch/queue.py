@@ -178,7 +178,7 @@ class RunQueue:
         """Read a run's status, and return whether the run is unfinished and no process is working on it."""
         self._busy_until.pop(run.key, None)
         try:
-            status = read_status(self.store, run.key, run.spec, end_dead_attempt, run.rivals)
+            status = read_status(self.store, run.key, run.spec, end_dead_attempt, run.rival_groups)
         except OSError as error:
             if not is_storage_failure(error):  # such as a full disk
                 self.fail(run, describe_error(error))

@@ -61,7 +61,7 @@ class Worker:
             gpu_share=resources.gpu,
             recomputes=resources.recomputes,
             compiles=resources.compiles,
-            has_rivals=bool(request.rivals),
+            has_rivals=request.has_rivals,
         )
         stop_files = _StopFiles(setup.stop_file(), setup.stop_file(request.key))
         try:
@@ -70,7 +70,7 @@ class Worker:
                 return execute_run(request.key, context, request.companions, stop_files.exist)
         except Stopped:
             if is_listed(setup.stop_file(request.key)):
-                end_idle_run(context.runs_folder, request.key, "stopped", "stopped early", request.rivals)
+                end_idle_run(context.runs_folder, request.key, "stopped", "stopped early")
             raise RunInterruptedError from None
         except RunBusyError:
             raise RunInterruptedError from None

@@ -243,8 +243,7 @@ def score_cells(table_spec: TableSpec, frame: pd.DataFrame) -> dict[str, float]:
         if all(map(math.isfinite, values)):
             merits[str(cell)] = get_metric(metrics[str(cell)]).merit(mean(values))
     has_lost = is_score & (frame["state"] == "diverged") & frame["value"].isna()
-    if table_spec.stops_early:
-        has_lost |= frame["state"] == "stopped"
+    has_lost |= frame["state"] == "stopped"
     return merits | dict.fromkeys(frame["cell"][has_lost], -math.inf)
 
 

@@ -202,7 +202,7 @@ def attempt_seems_over(folder: Path) -> bool:
     return _has_ended(folder) or seems_abandoned(folder)
 
 
-def end_idle_run(store: RunsFolder, key: str, state: RunState, reason: str, rivals: str = "") -> None:
+def end_idle_run(store: RunsFolder, key: str, state: RunState, reason: str) -> None:
     """Record why a run ends without a result; change nothing if it has ended or a process still works on it.
 
     This function waits until the process is known to be dead. Ray reports a killed process before it has exited, and a
@@ -215,7 +215,7 @@ def end_idle_run(store: RunsFolder, key: str, state: RunState, reason: str, riva
         return
     attempt = begin_attempt(store, key, lambda _: record)
     if isinstance(attempt, Attempt):
-        attempt.end(record.with_end(state, time.time(), error=reason, rivals=rivals))
+        attempt.end(record.with_end(state, time.time(), error=reason))
         attempt.release()
 
 

@@ -22,7 +22,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.progress_file import RunProgress
 from harness.planning.cost import MachineSpeeds, estimate_cost, predict_decoding_s, read_network_costs
 from harness.planning.machines import find_machine
-from harness.planning.plan import Plan, make_plan, read_status, total_device_hours
+from harness.planning.plan import Plan, make_plan, total_device_hours
 from harness.planning.simulation import kept_disk_bytes, simulate_schedule
 from harness.specs.base import EncoderSpec, Spec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
@@ -104,16 +104,6 @@ def test_evaluations_of_a_diverged_run_have_diverged(
     plan = plan_tables(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
     assert statuses(plan, "simclr") == ("missing", "missing")
-
-
-def test_a_run_is_stopped_only_among_the_trials_to_which_it_has_lost(
-    write_record: Writing, two_cells: TableSpec, runs: RunsFolder
-) -> None:
-    spec = two_cells.cell_seeds[0].encoder
-    record = write_record(spec, "stopped")
-    runs.write(replace(record, rivals="mine:byol:0"))
-    found = [read_status(runs, record.key, spec, rivals=rivals) for rivals in ("mine:byol:0", "other:byol:0", "")]
-    assert found == ["stopped", "interrupted", "interrupted"]
 
 
 def test_reading_the_status_writes_nothing(

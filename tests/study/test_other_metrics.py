@@ -26,11 +26,12 @@ from harness.specs.metrics import Metric
 from harness.study.report import Report
 from harness.study.stages import report_study
 from harness.study.study import Study
-from harness.tracking.records import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.training.distributed import Ranks
 from tests.support.messages import mentions, raises_naming
 from tests.support.public_commands import SHORT, read_scores, read_table, run_here
 from tests.support.sweeps import declare
+from tests.support.written_runs import write_compared_accuracy
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 ERROR = Metric("error", "Error", "percent", 1, guesses=1, higher_is_better=False)
@@ -55,7 +56,7 @@ def use_metric(monkeypatch: pytest.MonkeyPatch) -> Iterator[UseMetric]:
 
 
 @pytest.fixture
-def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record]) -> Outcomes:
+def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record], runs: RunsFolder) -> Outcomes:
     """Let runs finish at once with the outcomes that a test enters; a test score is twice the validation score."""
     found: Outcomes = {}
 
@@ -65,8 +66,10 @@ def outcomes(monkeypatch: pytest.MonkeyPatch, write_record: Callable[..., Record
                 outcome = found[spec.optimizer.base_lr]
                 if isinstance(outcome, str):
                     write_record(spec, outcome)
+                    write_compared_accuracy(runs, spec, 10)
                     continue
                 write_record(spec, "done")
+                write_compared_accuracy(runs, spec, 90)
                 chosen = {"metric": cell_seed.validation_metric, "candidates": ["a"], "chosen": "a"}
                 results = {cell_seed.test_metric: 2 * outcome}
                 write_record(cell_seed.evaluation, "done", results=results, selection=chosen | {"scores": [outcome]})

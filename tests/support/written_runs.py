@@ -1,13 +1,16 @@
 """Write the records and curves of runs into a results directory, without running anything."""
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import Any
 
 from harness.config.expansion.table_spec import TableSpec
 from harness.specs.base import Spec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.study.names import save_study
 from harness.study.study import Study
+from harness.tracking.early_stopping import ASHA_METRIC, ASHA_TENTHS
 from harness.tracking.records import Record, RunsFolder, RunState
 from harness.tracking.run_index import add_to_index
 
@@ -25,6 +28,11 @@ def write_run(
     runs.write(Record(key=key, kind=spec.kind, state=state, spec=to_json_value(spec), **fields | changes))
     for update in updates:
         runs.metric_log(key).append(update, {f"{spec.kind}.loss": 1 / (update + 2)})
+
+
+def write_compared_accuracy(runs: RunsFolder, spec: PretrainSpec, accuracy: float) -> None:
+    """Log the kNN accuracy by which a search decides whether to stop a run."""
+    runs.metric_log(run_key(spec)).append(math.ceil(spec.updates * ASHA_TENTHS / 10), {ASHA_METRIC: accuracy})
 
 
 def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seeds: int = 1) -> TableSpec:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.config.experiment.cells import DeclaredCell, is_before_training
 from harness.config.experiment.labels import SettingLabel
@@ -106,6 +106,13 @@ class Cell:
         return not is_dropped and setting not in self.effects.unapplied
 
 
+class Rival(NamedTuple):
+    """The pretraining run of a trial that a search may stop early."""
+
+    key: str
+    steps: int
+
+
 @dataclass(frozen=True)
 class CellSeed:
     """The runs for one seed of a cell: the training of an encoder, and its evaluation. Cells can share runs.
@@ -121,6 +128,7 @@ class CellSeed:
         evaluation: the evaluation run, or the pretraining run if the cell only shows training metrics.
         evaluation_config: the evaluation settings without the encoder's run key; None if there is no evaluation.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
+        rivals: in a search that stops early, all trials of this row and seed in their order, including this trial.
 
     """
 
@@ -133,6 +141,7 @@ class CellSeed:
     evaluation_key: str
     evaluation_config: EvaluationConfig | None
     candidates: tuple[RunSpec, ...] = ()
+    rivals: tuple[Rival, ...] = ()
 
     @property
     def pretraining(self) -> PretrainSpec | None:

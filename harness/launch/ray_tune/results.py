@@ -55,7 +55,7 @@ def make_config(run: PlannedRun, request: TrialRequest | None) -> dict[str, Any]
     if run.spec.is_pretraining:  # it serves all values of the evaluation's settings
         swept = {name: value for name, value in swept.items() if not name.startswith(EVALUATION_PREFIX)}
     replay = {"name": name_trial(run), "key": run.key, "updates": int(run.spec.updates)}
-    needed = asdict(request) if request else replay | {"rivals": "", "resources": None}
+    needed = asdict(request) if request else replay | {"resources": None}
     return swept | {"cell": run.cells[0], "seed": run.seed, "kind": run.kind, "run": needed}
 
 

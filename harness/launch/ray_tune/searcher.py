@@ -25,7 +25,6 @@ from harness.launch.progress import label_run
 from harness.launch.queue import RunQueue
 from harness.launch.ray_cluster import Node, count_places, list_nodes, locate_error, name_hosts
 from harness.launch.ray_train.placement_groups import PlacementGroups
-from harness.launch.ray_tune.early_stopping import ASHA_TENTHS, TrialRanking
 from harness.launch.ray_tune.nccl_check import find_working_nodes
 from harness.launch.ray_tune.node_health import (
     FAULTY_AFTER_RUNS,
@@ -38,8 +37,10 @@ from harness.launch.ray_tune.results import make_config, name_trial
 from harness.launch.ray_tune.watchdog import Watchdog
 from harness.launch.slurm.submit import request_other_node, request_requeue
 from harness.planning.gpus import Resources, describe_resources
-from harness.planning.plan import PlannedRun
+from harness.planning.plan import PlannedRun, is_stopped
+from harness.tracking.early_stopping import ASHA_METRIC, ASHA_TENTHS
 from harness.tracking.records import FINISHED_STATES
+from harness.tracking.results import Results
 
 SMOKE_TEST_RETRIES = 1  # in total; needed because a smoke test deliberately kills one run
 NODE_POLL_INTERVAL_S = 5.0
@@ -114,7 +115,6 @@ class PlanSearcher(Searcher):
         self._nodes: dict[str, Node] = {}
         self._faulty = set(faulty)  # the nodes that failed the check at start-up, which are not in `_nodes`
         self._health = NodeHealth()
-        self._ranking = TrialRanking(queue.plan, queue.store)
         self._failures = defaultdict[str, list[_Failure]](list)  # by run key
         self._nodes_polled_at = -math.inf
         self._too_wide: set[Resources] = set()  # requests that do not fit on the remaining nodes
@@ -170,7 +170,7 @@ class PlanSearcher(Searcher):
                     name=name_trial(run),
                     key=run.key,
                     updates=int(run.spec.updates),
-                    rivals=run.rivals,
+                    has_rivals=run.has_rivals,
                     resources=resources,
                     companions=[other.key for other in others],
                     avoided_nodes=sorted(avoided),
@@ -248,6 +248,17 @@ class PlanSearcher(Searcher):
         trial.state = result["state"]
         trial.error = result.get("error") or PROCESS_DIED
         trial.nodes = result.get("nodes", trial.nodes)
+        # also at later measurements, because the trials before this one may be slower, and in another job
+        if trial.run.has_rivals and ASHA_METRIC in result and result["tenths"] >= ASHA_TENTHS:
+            self._stop_poor_trials()
+
+    def _stop_poor_trials(self) -> None:
+        """Ask the trials that their search stops to end. If Tune killed them, their workers would keep their GPUs."""
+        results = Results(self._queue.store)
+        for trial in self._trials.values():
+            with suppress(OSError):  # at worst, the run trains for longer
+                if is_stopped(trial.run.key, trial.run.rival_groups, results):
+                    self._setup.stop_file(trial.run.key).touch()
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
         """End the run of a trial, or put it back."""
@@ -255,6 +266,8 @@ class PlanSearcher(Searcher):
             self._replay_id = None
             return
         trial = self._trials.pop(trial_id)
+        with suppress(OSError):  # usually there is no such file; the queue finds out whether the run stays stopped
+            self._setup.stop_file(trial.run.key).unlink()
         outputs = move_output_to_log(self._queue.store.log_file(trial.run.key), trial_id)
         may_have_timed_out = self.watchdog.may_have_timed_out(trial_id)
         hang = self.watchdog.release(trial_id)
@@ -394,32 +407,9 @@ class PlanSearcher(Searcher):
         total = run.spec.training_spec(self._queue.plan.specs).updates
         return int(100 * step / total) if total else 0
 
-    def stop_poor_trials(self, rivals: str) -> None:
-        """Ask the runs that ASHA rejects in a group of trials to stop permanently."""
-        for key in self._ranking.find_poor_trials(rivals):
-            with suppress(OSError):  # at worst, the run trains for longer
-                self._setup.stop_file(key).touch()
 
-
-class EarlyStopping(FIFOScheduler):
-    """Lets ASHA compare the trials of a search whenever one of them starts or reaches the point of comparison.
-
-    A trial that ASHA rejects is asked to stop itself. If Tune killed the trial, its workers would keep their GPUs.
-    """
-
-    def __init__(self, searcher: PlanSearcher) -> None:
-        super().__init__()
-        self._searcher = searcher
-
-    def on_trial_add(self, tune_controller: Any, trial: Any) -> None:
-        if rivals := trial.config["run"]["rivals"]:  # an earlier command may have ended before a rejected run stopped
-            self._searcher.stop_poor_trials(rivals)
-
-    def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
-        rivals = trial.config["run"]["rivals"]
-        if rivals and result.get("tenths") == ASHA_TENTHS:
-            self._searcher.stop_poor_trials(rivals)
-        return str(self.CONTINUE)
+class InOrder(FIFOScheduler):
+    """Lets Tune start the trials in the order in which the searcher suggests them."""
 
     def choose_trial_to_run(self, tune_controller: Any) -> None:
         """Choose none, so that Tune starts all trials in their order.

@@ -10,7 +10,7 @@ from harness.launch.driver import TrialRequest, TrialSetup, register_process
 from harness.launch.native_output import redirect_output, restore_output
 from harness.launch.ray_cluster import NODE_LABEL, avoid_nodes, find_own_node
 from harness.launch.ray_tune.results import list_callbacks, name_experiment, read_request, replay_run
-from harness.launch.ray_tune.searcher import EarlyStopping, PlanSearcher
+from harness.launch.ray_tune.searcher import InOrder, PlanSearcher
 from harness.planning.plan import Plan
 
 
@@ -28,7 +28,7 @@ def fit_tuner(searcher: PlanSearcher, setup: TrialSetup, plan: Plan, storage: Pa
         tune.with_resources(run_or_replay, lambda config: request_resources(read_request(config), own_node)),
         tune_config=tune.TuneConfig(
             search_alg=searcher,
-            scheduler=EarlyStopping(searcher),
+            scheduler=InOrder(),
             num_samples=-1,  # the searcher says when there are no more runs
             reuse_actors=True,  # a new process needs many seconds to import torch and to compile the loader
             trial_name_creator=lambda trial: trial.config["run"]["name"],

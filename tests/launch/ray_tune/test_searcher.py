@@ -17,11 +17,11 @@ from harness.core.errors import PROCESS_DIED
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.queue import RunQueue
-from harness.launch.ray_tune.early_stopping import ASHA_METRIC, ASHA_TENTHS
 from harness.planning.gpus import Resources
 from harness.planning.plan import Plan
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
+from harness.tracking.early_stopping import ASHA_METRIC, ASHA_TENTHS
 from harness.tracking.records import METRICS_FILE, Record, RunsFolder, RunState
 from tests.support.messages import mentions
 
@@ -52,7 +52,6 @@ class Handout:
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
         self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", smoke_test=smoke_test), folder, {})
         self.searcher = searcher.PlanSearcher(self.queue, resources, self.setup, self.said.append)
-        self.scheduler = searcher.EarlyStopping(self.searcher)
         self.configs: dict[str, dict[str, Any]] = {}
         self._trial_ids: dict[int, str] = {}
 
@@ -63,7 +62,6 @@ class Handout:
             self.configs[trial_id] = config
             places.append(self.keys.index(config["run"]["key"]))
             self._trial_ids[places[-1]] = trial_id
-            self.scheduler.on_trial_add(None, SimpleNamespace(config=config))
         return places
 
     def trial(self, place: int) -> SimpleNamespace:
@@ -81,7 +79,7 @@ class Handout:
         self.report(place, "failed" if error else "done", nodes=[node], error=error)
         self.searcher.on_trial_complete(self._trial_ids[place], error=bool(error))
 
-    def measure(self, place: int, accuracy: float, time_unix_ms: int, tenths: int = ASHA_TENTHS) -> None:
+    def measure(self, place: int, accuracy: float, tenths: int = ASHA_TENTHS) -> None:
         """Log a trial's kNN accuracy in a new attempt, and report the accuracy to Tune."""
         config = self.trial(place).config
         record = Record(
@@ -90,12 +88,11 @@ class Handout:
         attempt = begin_attempt(self.queue.store, record.key, lambda _: record)
         assert isinstance(attempt, Attempt)
         step = math.ceil(config["updates"] * tenths / 10)
-        point = {"time_unix_ms": time_unix_ms, "step": step, "metrics": {ASHA_METRIC: accuracy}}
+        point = {"time_unix_ms": 0, "step": step, "metrics": {ASHA_METRIC: accuracy}}
         with (attempt.folder / METRICS_FILE).open("a") as log:
             print(json.dumps(point), file=log)
         attempt.release()
-        trial = SimpleNamespace(config={"run": config})
-        self.scheduler.on_trial_result(None, trial, {"tenths": tenths, ASHA_METRIC: accuracy})
+        self.report(place, "running", tenths=tenths, **{ASHA_METRIC: accuracy})
 
     def list_stopped(self) -> list[int]:
         return [place for place, key in enumerate(self.keys) if self.setup.stop_file(key).exists()]
@@ -398,10 +395,10 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
     places = trials.start()[:6]
     assert all("optimizer.base_lr" in trials.configs[trials.trial(place).trial_id] for place in places)
     for place, accuracy in zip(places, (80, 40, 70, 50, 90, 30), strict=True):  # BYOL and SimCLR in turns
-        trials.measure(place, accuracy, time_unix_ms=place)
+        trials.measure(place, accuracy)
     assert trials.list_stopped() == [2, 5]
 
-    end_idle_run(runs, trials.keys[2], "stopped", "", trials.trial(2).config["rivals"])  # as its worker does
+    end_idle_run(runs, trials.keys[2], "stopped", "")  # as its worker does
     trials.end(2, "interrupted")
     assert trials.start() == []
     (probe,) = (run.key for run in trials.queue.plan.runs if find_encoder_key(run.spec) == trials.keys[2])
@@ -412,8 +409,8 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
 
     assert not is_to_do(search())
     assert not is_to_do(search(trials=5))
+    assert not is_to_do(search(name="another"))
     assert is_to_do(search(stop_early=False))
-    assert is_to_do(search(name="another"))
 
 
 @pytest.fixture
@@ -429,29 +426,22 @@ def start_search(outside_checkout: Path, nodes: object, runs: RunsFolder) -> Cal
     return start
 
 
-@pytest.mark.parametrize("interrupted_after", [None, 0, 2, 4])
-def test_a_resumed_search_stops_the_same_trials(
-    start_search: Callable[[], Handout], interrupted_after: int | None
-) -> None:
-    """The trials arrive in another order than they were planned in, and none has obeyed its stop file yet."""
-    trials = start_search()
-    for turn, (place, accuracy) in enumerate([(3, 60), (1, 50), (0, 80), (4, 65), (2, 75)]):
-        trials.measure(place, accuracy, time_unix_ms=turn)
-        if turn == interrupted_after:
-            trials = start_search()
-    assert trials.list_stopped() == [1, 4]  # 50 is below 60, and 65 is below the best third of 50, 60 and 80
-
-
-def test_a_trial_that_resumes_before_its_comparison_keeps_its_turn(
-    start_search: Callable[[], Handout], runs: RunsFolder
+@pytest.mark.parametrize("order", [(0, 1, 2, 3, 4), (4, 3, 2, 1, 0), (3, 1, 0, 4, 2)])
+def test_the_same_trials_stop_in_whichever_order_they_arrive(
+    start_search: Callable[[], Handout], order: tuple[int, ...]
 ) -> None:
     trials = start_search()
-    trials.measure(0, 50, time_unix_ms=0)
-    trials.measure(1, 80, time_unix_ms=1)
-    runs.metric_log(trials.keys[0]).drop_after(0)
-    resumed = start_search()
-    resumed.measure(0, 50, time_unix_ms=2)
-    assert resumed.list_stopped() == []
+    for place in order:
+        trials.measure(place, (60, 50, 80, 65, 75)[place])
+    assert trials.list_stopped() == [1, 3]  # 50 is below 60, and 65 is below the best third of 50, 60 and 80
+
+
+def test_a_trial_that_was_asked_to_stop_does_not_start_again(start_search: Callable[[], Handout]) -> None:
+    """The command was killed before the trial had seen its stop file."""
+    trials = start_search()
+    trials.measure(0, 80)
+    trials.measure(1, 50)
+    assert trials.keys[1] not in start_search().keys
 
 
 @pytest.mark.parametrize(("state", "is_compared"), [("done", True), ("retired", False)])
@@ -459,18 +449,17 @@ def test_asha_counts_finished_trials_but_not_retired_ones(
     start_search: Callable[[], Handout], runs: RunsFolder, state: RunState, is_compared: bool
 ) -> None:
     trials = start_search()
-    trials.measure(0, 80, time_unix_ms=0)
+    trials.measure(0, 80)
     runs.write(replace(runs.read(trials.keys[0]), state=state))
     resumed = start_search()
     place = resumed.keys.index(trials.keys[1])
-    resumed.measure(place, 50, time_unix_ms=1)
+    resumed.measure(place, 50)
     assert resumed.list_stopped() == ([place] if is_compared else [])
 
 
 def test_asha_ignores_earlier_and_later_accuracies(start_search: Callable[[], Handout]) -> None:
     trials = start_search()
-    for turn, (tenths, accuracy) in enumerate([(ASHA_TENTHS - 1, 90), (ASHA_TENTHS, 50), (ASHA_TENTHS + 1, 90)]):
-        trials.measure(0, accuracy, time_unix_ms=turn, tenths=tenths)
-    resumed = start_search()
-    resumed.measure(1, 60, time_unix_ms=3)
-    assert resumed.list_stopped() == []
+    for tenths, accuracy in [(ASHA_TENTHS - 1, 90), (ASHA_TENTHS, 50), (ASHA_TENTHS + 1, 90)]:
+        trials.measure(0, accuracy, tenths)
+    trials.measure(1, 60)
+    assert trials.list_stopped() == []

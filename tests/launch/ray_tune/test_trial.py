@@ -63,12 +63,12 @@ def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     trial_request: TrialRequest, setup: TrialSetup, reports: Reports, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(trial, "MIN_POLL_S", 0.001)
-    trial_request = replace(trial_request, rivals="mine:byol:0")
+    trial_request = replace(trial_request, has_rivals=True)
     setup.stop_file(trial_request.key).touch()
     trial.run_trial(trial_request, setup, "trial")
     assert reports[-1] == {"state": "interrupted"}
     record = runs.read(trial_request.key)
-    assert (record.state, record.rivals) == ("stopped", "mine:byol:0")
+    assert record.state == "stopped"
 
     setup.stop_file(trial_request.key).unlink()
     reports.clear()

@@ -22,12 +22,13 @@ from harness.reporting.figures.drawing import Drawing, render_float
 from harness.reporting.figures.sweeps import draw_sweep_figure
 from harness.reporting.formats.csv_files import render_csv
 from harness.study.study import Study
-from harness.tracking.records import Record
+from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT
 from tests.support.latex import TWO_COLUMNS, compile_page, needs_pdflatex
 from tests.support.messages import mentions
 from tests.support.sweeps import declare, expand_named, finish
 from tests.support.tiers import soak_except
+from tests.support.written_runs import write_compared_accuracy
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "without_ray", "without_mlflow")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
@@ -133,12 +134,14 @@ def test_a_baseline_has_a_band_and_each_swept_value_a_colour_on_the_page(
 
 @pytest.mark.slow
 def test_a_search_shows_stopped_trials_without_a_score_and_marks_diverged_ones(
-    write_record: Write, drawn_figures: list[Figure]
+    write_record: Write, drawn_figures: list[Figure], runs: RunsFolder
 ) -> None:
     declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,1.0,3.0", "--stop-early"])
     finish(write_record, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
     trainings = {one.cell_id: one.encoder for one in expand_table("mine", "laptop").cell_seeds}
     write_record(trainings["base_lr1.0"], "stopped")
+    write_compared_accuracy(runs, trainings["base_lr0.3"], 80)
+    write_compared_accuracy(runs, trainings["base_lr1.0"], 40)
     write_record(trainings["base_lr3.0"], "diverged")
     (panel,) = draw(drawn_figures).axes
     scored, stopped = panel.lines

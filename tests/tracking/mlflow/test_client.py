@@ -23,6 +23,8 @@ from harness.config.saving import save_experiment
 from harness.planning.site import Site, read_site
 from harness.specs.kinds import parse_spec
 from harness.study.mlflow_sync import ROWS_PER_POLL, BackgroundSync
+from harness.study.names import save_study
+from harness.study.study import Study
 from harness.tracking.mlflow.client import FILES_ROW, Mlflow
 from harness.tracking.mlflow.sqlite_file import ARTIFACTS_FOLDER
 from harness.tracking.records import SYSTEM_METRICS_FILE, MetricLog, Record, RunsFolder
@@ -34,7 +36,15 @@ from tests.support.small_disk import mount_small_disk
 from tests.support.stress.mlflow_points import compare_with_mlflow
 from tests.support.sweeps import declare, finish
 from tests.support.tiers import soak_except
-from tests.support.written_runs import SHOWN_TOP1, SHOWN_VALID, TOP1, VALID_TOP1, write_run, write_sweep
+from tests.support.written_runs import (
+    SHOWN_TOP1,
+    SHOWN_VALID,
+    TOP1,
+    VALID_TOP1,
+    write_compared_accuracy,
+    write_run,
+    write_sweep,
+)
 
 pytestmark = pytest.mark.slow
 SYNC = ["mlflow", "sync"]
@@ -241,12 +251,19 @@ def test_a_long_curve_is_thinned_alike_whether_it_is_sent_live_with_resumes_or_a
 
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
-    cell_seeds = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).cell_seeds
+    search = Study("byol", over={"lr": [0.1, 0.2, 0.3, 0.4, 0.5, 0.6]}, stop_early=True, name="rates").resolved
+    save_study(search, print)
+    (trials,) = search.table_specs
+    add_to_index(site.home, trials)
+    cell_seeds = [cell.seeds[0] for cell in trials.trained_cells]
     for cell_seed, state in zip(cell_seeds, states, strict=True):
         write_run(site.store, cell_seed.encoder, state)
+    write_compared_accuracy(site.store, cell_seeds[1].encoder, 80)
+    write_compared_accuracy(site.store, cell_seeds[2].encoder, 40)
     write_run(site.store, cell_seeds[-1].evaluation)
     assert main(SYNC) == 0
-    statuses = [row.info.status for row in find_runs(site)]
+    by_key = {row.data.params["encoder_key"]: row.info.status for row in find_runs(site)}
+    statuses = [by_key[cell_seed.encoder_key] for cell_seed in cell_seeds]
     assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
 
 
