@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from harness.config.experiment.definition import name_owner
 from harness.core.errors import ConfigError
 from harness.core.text import Say, pluralize
 from harness.planning.estimate import format_hours
@@ -41,5 +42,6 @@ def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], 
     if not confirm():
         raise ConfigError("nothing was retired or repeated", "use --yes to skip the confirmation")
     retire_runs(site.store, changed, "its code has changed since then")  # with their evaluations
-    say(f"`harness clean --restore {' '.join(table_spec.name for table_spec in plan.table_specs)}` undoes this")
+    names = dict.fromkeys(name_owner(table_spec.name) for table_spec in plan.table_specs)
+    say(f"until they have been repeated, `harness clean --restore {' '.join(names)}` restores these runs")
     return changed
