@@ -14,6 +14,7 @@ from harness.cli import main
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.config.experiment.reading import saved_names
 from harness.core.errors import ConfigError
+from harness.evaluation.knn.spec import KnnSpec
 from harness.planning.plan import Plan
 from harness.reporting.formats.markdown import render_markdown
 from harness.study.report import Report
@@ -21,7 +22,7 @@ from harness.study.search import recall_experiment
 from harness.study.stages import report_study
 from harness.study.study import Study
 from harness.tracking.records import Record
-from tests.support.messages import mentions
+from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, expand_named
 
@@ -322,3 +323,11 @@ def test_a_winner_belongs_to_the_profile_at_which_it_was_chosen() -> None:
     assert main(["search", "--method", "byol", "--name", "a", "--over", "optimizer.base_lr=0.1,0.2"]) == 0
     assert Study("a").resolved.tables == ("a", "a.best")
     assert Study("a", profile="cifar10", name="b").resolved.tables == ("b",)
+
+
+def test_a_setting_of_a_later_evaluation_applies_to_the_best_trial() -> None:
+    options: dict[str, Any] = {"over": {"lr": "log:0.1:1"}, "trials": 2, "evaluate": ["linear", "knn"]}
+    with raises_naming(ConfigError, "evaluate.neighbours", -3):
+        Study("byol", set={"evaluate.k": -3}, **options).plan()
+    reruns = Study("byol", set={"evaluate.k": 7}, **options).plan().later_runs
+    assert {run.spec.neighbours for run in reruns if isinstance(run.spec, KnnSpec)} == {(7,)}

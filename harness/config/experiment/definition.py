@@ -18,11 +18,13 @@ from harness.config.find_methods import BUILT_IN_METHODS
 from harness.config.place import Place
 from harness.config.settings.names import shorten_name
 from harness.config.settings.profile import DEFAULT_PRECISION
+from harness.config.settings.scope import Scope
 from harness.config.settings.search import SearchConfig, list_trials
 from harness.config.yaml_document import find_nearest_key
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.bounds import NonNegativeInt
+from harness.specs.run_key import is_within_any
 
 NO_EVALUATION = "none"
 CUSTOM_DATA_EVALUATION = "logistic_probe"
@@ -223,10 +225,19 @@ class Experiment:
             paired[setting] = [trial[setting] for trial in trials]
         places = {f"paired.{setting}": self.place(f"search.over.{setting}") for setting in paired}
         pointer = f"The test result of each method's best trial is in the table {self.name}{FINAL_SUFFIX}."
-        # the other evaluations are run only for the best trials
-        sweep = replace(self, search=None, evaluate=self.evaluations[0], paired=paired)
+        # the other evaluations, with the settings that only they have, are run only for the best trials
+        fixed = {}
+        for setting, value in self.set.items():
+            having = self._list_evaluations_with(setting)
+            if not having or self.evaluations[0] in having:
+                fixed[setting] = value
+        sweep = replace(self, search=None, evaluate=self.evaluations[0], set=fixed, paired=paired)
         sweep = sweep.with_display(test="none", legend=(*self.display.legend, pointer))
         return sweep.with_origin(places=self.origin.places | places)
+
+    def _list_evaluations_with(self, setting: str) -> list[str]:
+        scopes = {name: Scope({}, {name: self.where("evaluate")}) for name in self.evaluations}
+        return [name for name, scope in scopes.items() if is_within_any(setting, scope.evaluation_names)]
 
     # Changed copies
 
