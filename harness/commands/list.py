@@ -8,7 +8,7 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.config.experiment.built_in import read_table, table_ids
-from harness.config.experiment.definition import DEFAULT_RECIPE, find_recipe, is_method_file
+from harness.config.experiment.definition import find_recipe, is_method_file
 from harness.config.experiment.reading import find_experiment, read_experiment, saved_names
 from harness.config.find_files import (
     ACCEPTANCE_FILES,
@@ -62,7 +62,7 @@ def describe_methods() -> dict[str, str]:
             docstring = ast.get_docstring(ast.parse(read_file(Path(method)))) or ""
             lines[name] = docstring.partition("\n")[0].strip(" .")
         else:
-            lines[name] = recipes[find_recipe(method, DEFAULT_RECIPE)]
+            lines[name] = recipes[find_recipe(method)]
     return lines
 
 

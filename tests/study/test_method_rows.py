@@ -278,3 +278,14 @@ def test_a_method_of_the_same_name_may_lack_settings_that_a_profile_scales(tmp_p
     path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
     study = Study(harness.experiment(method=path), seeds=1)
     assert study.resolved.table_specs[0].cell_seeds[0].pretraining.objective.settings == {}
+
+
+@pytest.mark.parametrize("neighbour", ["byol_r50_300ep_optimal_predictor", "byol_r50_1000ep", "simclr_r50_1000ep"])
+def test_a_method_means_the_same_runs_beside_any_recipe(neighbour: str) -> None:
+    study = Study([neighbour, "byol", "simclr"], profile="imagenet")
+    (table,) = study.resolved.table_specs
+    assert table.cell_ids == (neighbour, "byol", "simclr")
+    for method in ("byol", "simclr"):
+        (alone,) = Study(method, profile="imagenet").resolved.table_specs
+        assert table.find_cell(method).seeds[0].keys == alone.cell_seeds[0].keys
+    assert any(mentions(note, 1000, 300) for note in study.plan().notes) == ("1000ep" in neighbour)

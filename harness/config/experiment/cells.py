@@ -182,7 +182,7 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
         if fixed := method.fixed.keys() & {*entry.set, *combination} - {*method.unused}:
             raise experiment.error(f"{key}.set.{min(fixed)}", f"is fixed by {method.file} and cannot be set here")
     elif entry.method and entry.method != recipe:
-        recipe = find_recipe(entry.method, recipe)
+        recipe = find_recipe(entry.method, like=recipe if experiment.table else "")
         recipe_key = f"{key}.method"
     changes = {}
     for name, value in entry.set.items():

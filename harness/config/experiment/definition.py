@@ -191,7 +191,7 @@ class Experiment:
         >>> Experiment(recipe="mine.yaml", methods=("vicreg.py",)).trained_methods  # the method changes the recipe
         ('vicreg.py',)
         """
-        recipes = [find_recipe(method, self.recipe) for method in self.methods]
+        recipes = list(map(find_recipe, self.methods))
         if not self.recipe or self.cells or self.recipe in recipes or any(map(is_method_file, recipes)):
             return self.methods
         return (self.recipe, *self.methods)
@@ -314,8 +314,14 @@ def is_method_file(reference: str) -> bool:
     return reference.endswith(".py")
 
 
-def find_recipe(method: str, like: str) -> str:
-    """Return the recipe of a built-in method that corresponds to `like`. Return any other method unchanged."""
+def find_recipe(method: str, like: str = "") -> str:
+    """Return the usual recipe of a built-in method, and any other method unchanged.
+
+    A table of the papers passes its own recipe as `like`, so that the method follows the table's protocol.
+
+    >>> find_recipe("simclr"), find_recipe("simclr", like="byol_r50_1000ep")
+    ('simclr_r50_300ep', 'simclr_r50_1000ep')
+    """
     if method not in BUILT_IN_METHODS:
         return method
     matching = f"{method}_{like.partition('_')[2]}"

@@ -60,7 +60,7 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
         entries = [*experiment.cells, *(CellEntry(id="", method=method) for method in experiment.trained_methods)]
         for entry in entries:
             recipe = entry.recipe or experiment.recipe or DEFAULT_RECIPE
-            recipes[find_recipe(entry.method or recipe, recipe)] = experiment.where(
+            recipes[find_recipe(entry.method or recipe)] = experiment.where(
                 "recipe" if experiment.recipe else "methods"
             )
             overrides += [*entry.set.items(), *entry.grid.items()]
