@@ -291,7 +291,7 @@ def _build_finetuning(spec: EvaluationSpec, encoder: Encoder, device: torch.devi
     """Return the training state for the network that an evaluation builds around the encoder."""
     network = import_runner(spec.kind).build_network(encoder, CLASSES)
     precision = run_precision(spec)
-    method = _SquaredOutput(network.to(device, parameter_dtype(precision)))
+    method = _SquaredOutput(network.to(device, parameter_dtype(precision)).train())
     sgd = OptimizerSpec(name="sgd", base_lr=0.0, weight_decay=0.0, momentum=0.9, trust_coefficient=None)
     ranks = Ranks(BatchPlan(EVALUATION_IMAGES, EVALUATION_IMAGES), device=device)
     return TrainingState(method, sgd, lambda _step: 0.0, LEAST_UPDATES_IN_EPOCH, precision, ranks)

@@ -45,6 +45,7 @@ FEW_IMAGES = 4  # per step, unless the method needs more
 MOST_PIXELS = 64 * 64 * 64  # per view, summed over the batch, if the method needs more images
 UPDATES_BEFORE_CHECKPOINT = 2  # one more step follows it
 LEAST_UPDATES_IN_EPOCH = 8  # so that the steps taken mid-training come before the end
+LEAST_EPOCHS = 100  # of the run in which each parameter must get a gradient; a freeze may outlast a short run
 SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the steps of a ViT would take a minute
 SAME_LOSS = 1e-4  # the largest relative difference of two losses that counts as rounding
 TWIN_LIKENESS = 0.9  # any closer, and the logarithm of their distance would magnify rounding errors
@@ -104,6 +105,7 @@ def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -
 
     def check(small: PretrainSpec) -> None:
         _check_updates(spec, file, store, small)
+        _check_gradients(spec, file, store, small)
         remarks[:] = _describe_idle_parts(spec, file, store, small)
         for name in _find_dead_settings(spec, file, store, small):
             problem = f"`{name}` changes the loss but no gradient on random data, so it may not affect training"
@@ -214,10 +216,9 @@ def _check_shapes(spec: PretrainSpec, file: Path, store: RunsFolder) -> None:
 
 
 def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> None:
-    """Raise MethodRefusedError if an interruption changes the result, or if a trained parameter gets no gradient."""
+    """Raise MethodRefusedError if an interruption changes the result."""
     with _deterministic_algorithms():
         whole = _build_small_state(spec, small, file, store)
-        reached = _watch_gradients(whole)
         whole.step = whole.total // 2  # a schedule may freeze layers at the start, and has its initial value there
         for _ in range(UPDATES_BEFORE_CHECKPOINT):
             _update(whole, small)
@@ -225,7 +226,6 @@ def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pre
         torch.save(whole.state_dict(), checkpoint)
         kept = summarize_unsaved_values(whole.method, file)
         whole_loss = _update(whole, small)
-        _check_gradients(whole, reached)
 
         resumed = _build_small_state(spec, small, file, store)
         _load_checkpoint(resumed, checkpoint)
@@ -479,31 +479,37 @@ def _uses_buffers(state: TrainingState, twin: TrainingState, spec: PretrainSpec,
     return not set(_list_differences(*results)) <= set(names)
 
 
-def _watch_gradients(state: TrainingState) -> set[nn.Parameter]:
-    """Return a set to which each parameter is added when a backward pass reaches it."""
-    reached: set[nn.Parameter] = set()
-    for parameter in state.trained_parameters():
-        parameter.register_post_accumulate_grad_hook(reached.add)
-    return reached
-
-
-def _check_gradients(state: TrainingState, reached: set[nn.Parameter]) -> None:
-    """Raise MethodRefusedError for trained parameters that no gradient has reached."""
-    excused = set(reached)
-    for encoder in find_foreign_encoders(state.method):  # it may have parts for other tasks, such as a mask token
-        if not reached.isdisjoint(encoder.parameters()):
-            excused.update(encoder.parameters())
-    missed = [
-        name
-        for name, parameter in state.method.named_parameters()
-        if parameter.requires_grad and parameter not in excused
-    ]
-    if missed:
-        names = _list_some([f"`self.{name}`" for name in missed])
+def _check_gradients(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> None:
+    """Raise MethodRefusedError for parameters that are not frozen, but never get a gradient."""
+    missed = _find_unreached(_build_small_state(spec, small, file, store), small)
+    if not missed:
+        return
+    # A method may compute the end of a freeze from the batch size, so the epochs get their length for the small batch.
+    long = replace(small, schedule=replace(small.schedule, epochs=max(small.schedule.epochs, LEAST_EPOCHS)))
+    state = _build_small_state(long, long, file, store)
+    if names := [f"`self.{name}`" for name in _find_unreached(state, long) if name in missed]:
         raise MethodRefusedError(
-            f"no gradient of the loss of {state.method.name} reaches {names}",
+            f"no gradient of the loss of {state.method.name} reaches {_list_some(names)}",
             "look for a `detach` or an unused layer, or call `requires_grad_(False)` on frozen parameters",
         )
+
+
+def _find_unreached(state: TrainingState, spec: PretrainSpec) -> list[str]:
+    """Return the names of the parameters that require a gradient, but get none in a middle, first or last step."""
+    expected: set[nn.Parameter] = set()
+    reached: set[nn.Parameter] = set()
+    for step in (state.total // 2, 0, state.total - 2, state.total - 1):
+        state.step = step
+        expected.update(state.trained_parameters())
+        _update(state, spec)
+        reached.update(parameter for parameter in expected if parameter.grad is not None)
+        for encoder in find_foreign_encoders(state.method):  # it may have parts for other tasks, such as a mask token
+            if not reached.isdisjoint(encoder.parameters()):
+                reached.update(encoder.parameters())
+        if expected <= reached:
+            break
+    missed = expected - reached
+    return [name for name, parameter in state.method.named_parameters() if parameter in missed]
 
 
 def _load_checkpoint(state: TrainingState, checkpoint: io.BytesIO) -> None:

@@ -41,8 +41,9 @@ class ParameterGroup:
 class Method(nn.Module):
     """Base class for training methods, called by `train_step` in harness/training/step.py.
 
-    A method is a torch module. Its parameters are trained if they require a gradient, and a checkpoint holds all its
-    parameters and buffers. Submodules named `projector` or `predictor` get the matching learning rate multiplier.
+    A method is a torch module. A step changes the parameters that get a gradient in it. A checkpoint holds all
+    parameters and buffers, and which parts are frozen or in eval mode. Submodules named `projector` or `predictor` get
+    the matching learning rate multiplier.
 
     Write a method as if for a single process: `TrainingState` sets up distributed training and mixed precision.
 

@@ -26,7 +26,7 @@ _DAMAGE_ERRORS = (
     pickle.UnpicklingError,
     zipfile.BadZipFile,
 )
-FORMAT = 3  # increase it when the content of checkpoints changes
+FORMAT = 4  # increase it when the content of checkpoints changes
 _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 

@@ -187,24 +187,35 @@ def _to_bytes(tensor: Tensor) -> bytes:
 
 
 def average_gradients(parameters: Iterable[Tensor], group: dist.ProcessGroup | None) -> None:
-    """Replace each gradient by its mean over the processes of `group`, in which the same parameters must have one.
+    """Replace each gradient by its mean over the processes of `group`.
 
-    The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch.
+    The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch. A
+    parameter that no process has reached keeps no gradient, so that neither weight decay nor momentum changes it.
     """
     if group is None:
         return
-    reached = [parameter for parameter in parameters if parameter.grad is not None]
-    flat = torch.cat([_in_memory_order(parameter) for parameter in reached])
+    trained = [parameter for parameter in parameters if parameter.requires_grad]
+    missed = [number for number, parameter in enumerate(trained) if parameter.grad is None]
+    is_reached = trained[0].new_ones(len(trained))
+    if missed:
+        is_reached[missed] = 0
+    flat = torch.cat([*map(_in_memory_order, trained), is_reached])
     dist.all_reduce(flat, group=group)
-    means = flat.div_(group.size()).split([parameter.numel() for parameter in reached])
-    for parameter, mean in zip(reached, means, strict=True):
+    sizes = [parameter.numel() for parameter in trained]
+    *means, reached_shares = flat.div_(group.size()).split([*sizes, len(trained)])
+    for parameter, mean in zip(trained, means, strict=True):
         parameter.grad = mean.as_strided(parameter.shape, parameter.stride())
+    if missed:  # reading the shares waits for the GPU, which most steps need not do
+        for parameter, share in zip(trained, reached_shares.tolist(), strict=True):
+            if not share:
+                parameter.grad = None
 
 
 def _in_memory_order(parameter: Tensor) -> Tensor:
-    """Return the gradient of a parameter as a one-dimensional tensor, in the parameter's memory order."""
+    """Return the gradient of a parameter, or zeros, as a one-dimensional tensor in the parameter's memory order."""
     gradient = parameter.grad
-    assert gradient is not None
+    if gradient is None:
+        return parameter.new_zeros(parameter.numel())
     if gradient.stride() != parameter.stride():
         gradient = torch.empty_like(parameter).copy_(gradient)
     return gradient.detach().as_strided((gradient.numel(),), (1,))

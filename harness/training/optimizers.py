@@ -11,6 +11,7 @@ from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.errors import CustomCodeError
 from harness.methods.base import ParameterGroup
+from harness.methods.byol import MovingAverage
 from harness.specs.optimizers import USUAL_EXCLUSIONS, OptimizerSpec
 
 # how timm and transformers name learned tokens and position embeddings, such as `cls_token` and `pos_embed`
@@ -22,17 +23,20 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
 
     The optimizer is created with a learning rate of 0, because the training step sets the learning rates in each step:
     the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module` that are named
-    `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0 are never
-    trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
+    `projector` or `predictor` have the spec's multiplier of that name. A method's `parameter_groups` apply on top.
+    Parameters with the multiplier 0 are frozen.
+
+    Frozen parameters are in the groups too, because a method may unfreeze them. Without a gradient, they do not change.
     """
     own_groups = _find_own_groups(module)
+    averaged = {weight for part in module.modules() if isinstance(part, MovingAverage) for weight in part.parameters()}
     by_rate: dict[tuple[float, bool], list[nn.Parameter]] = {}
     for name, parameter in module.named_parameters():
         own = own_groups.get(parameter, ParameterGroup())
         multiplier = _find_head_multiplier(spec, name) * own.multiplier
         if multiplier == 0:
             parameter.requires_grad_(False)
-        if parameter.requires_grad:
+        if parameter not in averaged:
             by_rate.setdefault((multiplier, own.constant_rate), []).append(parameter)
     undecayed = find_undecayed(spec, module) | {parameter for parameter, own in own_groups.items() if not own.decays}
     groups = []

@@ -25,6 +25,7 @@ from tests.support.runs.custom_methods import (
     with_tiny_vit,
     write_documented_method,
     write_module_method,
+    write_swav,
 )
 
 pytestmark = pytest.mark.slow
@@ -131,6 +132,13 @@ def test_a_refusal_tells_a_certain_difference_from_a_possible_one(tmp_path: Path
             check(write_module_method(tmp_path, "self.calls = 0", loss, "self.calls += 1"))
         messages.add(str(refusal.value))
     assert len(messages) == 2
+
+
+@pytest.mark.parametrize("way", ["detach", "requires_grad"])
+@pytest.mark.parametrize("epochs", [1, 300])
+def test_swav_may_freeze_its_prototypes_for_an_epoch(way: str, epochs: int, tmp_path: Path) -> None:
+    path = write_swav(tmp_path, way, frozen_steps="spec.images // spec.schedule.batch_size")
+    check(path, custom_method_spec(path, epochs=epochs, update=256, statistics=256))
 
 
 def test_harmless_habits_pass(tmp_path: Path) -> None:

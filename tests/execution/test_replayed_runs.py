@@ -24,6 +24,7 @@ from harness.training.cuda_graph import WARM_UP_STEPS
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining
 from tests.support.gpu import read_losses
+from tests.support.runs.custom_methods import custom_method_spec, write_swav
 
 pytestmark = [pytest.mark.gpu, pytest.mark.slow, pytest.mark.timeout(1200)]
 STEPS = 11
@@ -99,6 +100,25 @@ def test_a_resumed_run_captures_again_and_equals_an_ordinary_run(
         execute_run(key, context, stop_requested=lambda: len(replays) == 2)
     assert describe_outcome(execute_run(key, context), context) == without_graph["byol"]
     assert len(replays) == STEPS - 2 * WARM_UP_STEPS
+
+
+@pytest.mark.parametrize("way", ["detach", "requires_grad"])
+def test_no_graph_keeps_prototypes_frozen_after_their_freeze(way: str, tmp_path: Path, data: Path) -> None:
+    """Check a freeze that ends after the step in which a built-in method would be captured."""
+    frozen_steps = WARM_UP_STEPS + 2
+    _, context = write_run(tmp_path, data)
+    spec = custom_method_spec(write_swav(tmp_path, way, frozen_steps), epochs=1, update=128, statistics=128)
+    moves = []
+    update = Pretraining.update
+
+    def watch(task: Pretraining, step: int, batch: Any) -> None:
+        before = task.state.method.prototypes.weight.detach().clone()
+        update(task, step, batch)
+        moves.append(not torch.equal(task.state.method.prototypes.weight, before))
+
+    with patch.object(Pretraining, "update", watch):
+        assert execute_run(write_spec(context.runs_folder, spec), context).state == "done"
+    assert moves[: frozen_steps + 2] == frozen_steps * [False] + 2 * [True]
 
 
 def test_a_failed_capture_costs_one_attempt_and_changes_no_result(

@@ -48,6 +48,33 @@ def moco(batch):
     QUEUE[:] = [keys.detach(), *QUEUE[:7]]
     return F.cross_entropy(logits, torch.arange(len(query)))
 """
+SWAV = """import torch
+from torch.nn import functional as F
+from harness.methods import Siamese, method
+
+@torch.no_grad()
+def assign(scores):
+    codes = (scores / 0.05).exp()
+    for _ in range(3):
+        codes = F.normalize(F.normalize(codes, 1, dim=0), 1, dim=1)
+    return codes
+
+@method(predictor=False, target="online")
+class SwAV(Siamese):
+    def __init__(self, spec, encoder):
+        super().__init__(spec, encoder)
+        self.prototypes = torch.nn.Linear(spec.model.projector[-1], 6, bias=False)
+        self.epochs, self.frozen_steps = spec.schedule.epochs, {frozen_steps}
+        {init}
+
+    def terms(self, batch):
+        {weight}
+        first, second = (F.normalize(z) @ F.normalize(weight).T for z in batch.projections)
+        return F.cross_entropy(first / 0.1, assign(second)) + F.cross_entropy(second / 0.1, assign(first))
+
+    def after_update(self, step, total):
+        {after}
+"""
 
 
 def custom_method_spec(path: Path, **how: Any) -> PretrainSpec:
@@ -90,4 +117,20 @@ def write_module_method(folder: Path, init: str = "", loss: str = "", after: str
     """Write a small method with a buffer, and with a further line in `__init__`, `loss` and `after_update`."""
     path = folder / "mine.py"
     path.write_text(MODULE_METHOD.format(init=init, loss=loss, after=after))
+    return path
+
+
+def write_swav(folder: Path, way: str, frozen_steps: object = 2) -> Path:
+    """Write SwAV, whose prototypes are frozen at first: by `detach`, by `requires_grad`, or as `documented`."""
+    lines = {"init": "", "weight": "weight = self.prototypes.weight", "after": "pass"}
+    if way == "detach":
+        lines["weight"] += "; weight = weight.detach() if self.step < self.frozen_steps else weight"
+    elif way == "requires_grad":
+        lines["init"] = "self.prototypes.requires_grad_(False)"
+        lines["after"] = "if step + 1 == self.frozen_steps: self.prototypes.requires_grad_(True)"
+    else:
+        text = (CHECKOUT / "docs/methods.md").read_text().partition("SwAV")[2].partition("```python\n")[2]
+        lines["weight"] = text.partition("```")[0].replace("\n", "\n        ")
+    path = folder / f"swav_{way}.py"
+    path.write_text(SWAV.format(frozen_steps=frozen_steps, **lines))
     return path
