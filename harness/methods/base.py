@@ -28,7 +28,7 @@ class ParameterGroup:
 
     Attributes:
         multiplier: the learning rate multiplier; 0 freezes the submodule.
-        decays: whether its weights get weight decay and LARS adaptation; if not, they are treated like biases.
+        decays: whether its weights get weight decay and LARS adaptation.
         constant_rate: whether its learning rate stays at the peak, without warm-up or cosine decay.
 
     """

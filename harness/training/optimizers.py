@@ -38,17 +38,17 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
             parameter.requires_grad_(False)
         if parameter not in averaged:
             by_rate.setdefault((multiplier, own.constant_rate), []).append(parameter)
-    undecayed = find_undecayed(spec, module) | {parameter for parameter, own in own_groups.items() if not own.decays}
+    algorithm = spec.algorithm
+    undecayed = {parameter for parameter, own in own_groups.items() if not own.decays}
+    if algorithm.undecayed != "nothing":
+        undecayed |= find_undecayed(spec, module)
     groups = []
     for (multiplier, is_constant), parameters in by_rate.items():
         for group in _split_by_decay(parameters, multiplier, undecayed):
             if is_constant:
                 group["constant_rate"] = True
+            group["weight_decay"] = spec.weight_decay if group["adapt"] else 0.0
             groups.append(group)
-    algorithm = spec.algorithm
-    for group in groups:
-        decays = group["adapt"] or algorithm.undecayed == "nothing"
-        group["weight_decay"] = spec.weight_decay if decays else 0.0
     torch_class: Callable[..., TorchOptimizer] = resolve_name(algorithm.torch_class)
     return torch_class(groups, lr=0.0, weight_decay=spec.weight_decay, **algorithm.arguments(spec))
 

@@ -10,6 +10,7 @@ from torch import Tensor, nn
 from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.errors import ConfigError
+from harness.methods import ParameterGroup
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet
 from harness.planning.cost import read_network_costs
@@ -128,6 +129,20 @@ def test_a_multiplier_of_0_freezes_a_part(name: str) -> None:
     assert all(torch.equal(a, b) for a, b in zip(parts[2].parameters(), before, strict=True))
     parts[2](torch.randn(4, 8, requires_grad=True)).sum().backward()
     assert all(p.grad is None and p not in optimizer.state for p in parts[2].parameters())
+
+
+@pytest.mark.parametrize("name", OPTIMIZERS)
+def test_no_optimizer_decays_a_group_that_is_excluded(name: str) -> None:
+    module = nn.ModuleDict({"kept": nn.Linear(3, 2, bias=False), "decayed": nn.Linear(3, 2, bias=False)})
+    module.parameter_groups = {"kept": ParameterGroup(decays=False)}
+    before = [weight.detach().clone() for weight in module.parameters()]
+    optimizer = build_optimizer(lars(name=name).canonical(), module)
+    for group in optimizer.param_groups:
+        group["lr"] = RATE
+    for weight in module.parameters():
+        weight.grad = torch.zeros_like(weight)
+    optimizer.step()
+    assert list(map(torch.equal, module.parameters(), before, strict=True)) == [True, False]
 
 
 def test_sgd_without_momentum_follows_the_gradient() -> None:
