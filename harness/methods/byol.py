@@ -85,21 +85,30 @@ def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwor
 
 
 class MovingAverage(nn.Module):
-    """An EMA copy of an online network. It gets no gradient and keeps separate batch norm statistics."""
+    """An EMA copy of an online network, which gets no gradient.
+
+    A copy that is called in training mode, like BYOL's target, measures its own batch norm statistics. Any other copy
+    gets the EMA of the online network's statistics.
+    """
 
     def __init__(self, online: nn.Module) -> None:
         super().__init__()
         self.network = copy.deepcopy(online).requires_grad_(False)
         self.updates = 0  # how often `follow` was called
         self.tau: float | None = None  # the EMA decay used in the last call
+        self._was_called = False
 
     def forward(self, view: Tensor) -> Any:
+        self._was_called = True
         return self.network(view)
 
     @torch.no_grad()
     def follow(self, online: nn.Module, tau: float) -> None:
         """Apply Equation 1 to all weights: xi <- tau xi + (1 - tau) theta."""
         torch._foreach_lerp_(list(self.network.parameters()), list(online.parameters()), 1 - tau)
+        if not (self._was_called and self.network.training):
+            for own, followed in zip(_list_statistics(self.network), _list_statistics(online), strict=True):
+                own.lerp_(followed, 1 - tau)
         self.updates += 1
         self.tau = tau
 
@@ -111,16 +120,21 @@ class MovingAverage(nn.Module):
         return metrics
 
     def get_extra_state(self) -> Tensor:
-        """Return the EMA update count, to be saved in the state dict."""
-        return torch.tensor(self.updates, device="cpu")
+        """Return the EMA update count and whether the copy was called, to be saved in the state dict."""
+        return torch.tensor([self.updates, self._was_called], device="cpu")
 
     def set_extra_state(self, state: Tensor) -> None:
-        """Restore the EMA update count."""
-        self.updates = int(state)
+        """Restore what `get_extra_state` has returned."""
+        self.updates = int(state[0])
+        self._was_called = bool(state[1])
+
+
+def _list_statistics(network: nn.Module) -> list[Tensor]:
+    return [buffer for name, buffer in network.named_buffers() if name.endswith(("running_mean", "running_var"))]
 
 
 class TargetNetwork(MovingAverage):
     """The EMA of the encoder and projector. It returns only the projections."""
 
     def forward(self, view: Tensor) -> Any:
-        return self.network(view)[1]
+        return super().forward(view)[1]

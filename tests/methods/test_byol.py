@@ -8,6 +8,7 @@ from unittest import mock
 import pytest
 import torch
 from torch import Tensor, nn
+from torch.optim.swa_utils import AveragedModel, get_ema_multi_avg_fn
 
 from harness.methods.ablations import Ablation
 from harness.methods.byol import TargetNetwork
@@ -96,14 +97,34 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
     target = TargetNetwork(online)
     view, _ = noise_views(4)
-    online(view)
+    for network in (online, target):
+        network(view)
+        update_running_stats([network])
+    assert all(map(torch.equal, target.buffers(), online.buffers(), strict=True))
+    online(2 * view)
     update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))
     target.follow(online, 0.5)
     assert all(map(torch.equal, target.buffers(), before, strict=True))
-    target(view)
-    update_running_stats([target])
-    assert all(map(torch.equal, target.buffers(), online.buffers(), strict=True))
+
+
+@pytest.mark.parametrize("is_called_in_eval_mode", [False, True])
+def test_an_average_that_measures_no_statistics_follows_those_of_the_online_network(
+    is_called_in_eval_mode: bool, online: EncoderWithProjector
+) -> None:
+    """Compare with torch's own EMA, which is told to average buffers too."""
+    target = TargetNetwork(online)
+    expected = AveragedModel(online, multi_avg_fn=get_ema_multi_avg_fn(0.75), use_buffers=True)
+    expected.update_parameters(online)  # the first call only copies
+    for view in noise_views(4):
+        online(view)
+        if is_called_in_eval_mode:
+            target.eval()(view)
+        update_running_stats([online, target])
+        target.follow(online, 0.75)
+        expected.update_parameters(online)
+    assert target.network.encoder.bn1.running_mean.any()
+    torch.testing.assert_close(target.network.state_dict(), expected.module.state_dict())
 
 
 def test_constant_target_never_moves() -> None:
