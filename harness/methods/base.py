@@ -16,6 +16,9 @@ from harness.models.norm import ViewsInBatch
 # detached tensors with one row per image, used by the metrics and by `after_update`
 Outputs = dict[str, Tensor]
 
+# layers of torch whose output for an image depends neither on the other images nor on random numbers
+_PER_IMAGE_LAYERS = (nn.Sequential, nn.Identity, nn.Linear, nn.LayerNorm, nn.GroupNorm, nn.ReLU, nn.LeakyReLU, nn.GELU)
+
 
 def gather_in_one_process(tensor: Tensor) -> Tensor:
     """Return `tensor` unchanged: the default `gather`, for a process that shares batch statistics with no other."""
@@ -58,7 +61,7 @@ class Method(nn.Module):
         microbatch: the number of the current micro-batch among those of all processes in the step.
         parameter_groups: optimizer options for submodules, keyed by names such as `online.projector`.
         autocast: returns the mixed-precision context for forward passes; losses are computed outside of it.
-        joins_views: whether `run_network` concatenates views of equal size; batch statistics stay per view.
+        joins_views: whether `run_network` concatenates views of equal size where that changes no result.
         views_in_batch: tells the batch norms how many views such a batch has.
 
     """
@@ -120,7 +123,7 @@ class Method(nn.Module):
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""
         passes = []  # the output of each pass through the network, and the number of views in it
         with self.autocast():
-            if self.joins_views:
+            if self.joins_views and _keeps_views_apart(network):
                 for _, group in groupby(views, Tensor.size):
                     alike = list(group)
                     with self.views_in_batch.set_to(len(alike)):
@@ -137,6 +140,16 @@ class Method(nn.Module):
             else:
                 per_view += _split_views(output.to(dtype), count)
         return per_view
+
+
+def _keeps_views_apart(network: object) -> bool:
+    """Return whether a network is known to give each view the same output if several views pass in one batch."""
+    if isinstance(network, Encoder):  # a foreign one gets joined views on any hardware
+        return True
+    if not isinstance(network, nn.Module):
+        return False
+    is_known = type(network) in _PER_IMAGE_LAYERS or type(network).__module__.startswith("harness.")
+    return is_known and all(map(_keeps_views_apart, network.children()))
 
 
 def _split_views(tensor: Tensor, count: int) -> tuple[Tensor, ...]:

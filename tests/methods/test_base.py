@@ -9,7 +9,7 @@ from harness.models.resnet import ResNet
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, noise_views, pretrain_spec
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 pytestmark = pytest.mark.usefixtures("float64")
 
@@ -55,3 +55,32 @@ def test_parameters_are_trained_and_state_is_resumed() -> None:
     train(interrupted, 2)
     resumed.load_state_dict(interrupted.state_dict())
     torch.testing.assert_close(train(resumed, 4), whole, rtol=0, atol=0)
+
+
+class Standardise(nn.Module):
+    def forward(self, x: Tensor) -> Tensor:
+        return (x - x.mean(0)) / x.std(0)
+
+
+@pytest.mark.parametrize(
+    "network",
+    [Standardise(), nn.Sequential(nn.ReLU(), Standardise()), nn.Softmax(0), nn.Dropout(), Standardise().forward],
+)
+def test_a_network_that_mixes_images_gets_each_view_alone_on_any_hardware(network: nn.Module) -> None:
+    method = Method()
+    method.joins_views = True  # as with compilation, or with several processes
+    first, second = torch.rand(2, 6, 3)
+    torch.manual_seed(0)
+    expected = [network(first), network(second)]
+    torch.manual_seed(0)
+    torch.testing.assert_close(method.run_network(network, first, second), expected)
+
+
+def test_the_networks_of_byol_get_both_views_in_one_pass() -> None:
+    state = initial_state(pretrain_spec(BYOL))
+    state.join_views()
+    rows = []
+    for network in state.networks:
+        network.register_forward_pre_hook(lambda _network, inputs: rows.append(len(inputs[0])))
+    train_step(state, [noise_views(8)])
+    assert rows == [16, 16, 16]

@@ -10,6 +10,7 @@ from torch import Tensor, nn
 
 from harness.methods.base import Method
 from harness.models import norm as norm_module
+from harness.models.encoder import Encoder
 from harness.models.heads import MLP
 from harness.models.norm import (
     BatchNorm,
@@ -253,7 +254,7 @@ WAYS = ("eager", "compiled")
 Found = dict[str, list[Tensor]]
 
 
-class ResidualNet(nn.Module):
+class ResidualNet(Encoder):
     """A residual block with an in-place ReLU, and a head whose last norm has no offset."""
 
     def __init__(self) -> None:
