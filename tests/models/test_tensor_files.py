@@ -40,3 +40,10 @@ def test_a_file_without_a_hash_needs_one_from_the_caller(tmp_path: Path) -> None
     assert torch.equal(load_tensors(path, "", tensors_sha256(tensors))["weight"], tensors["weight"])
     with raises_naming(DataError, path):
         load_tensors(path, "", "0" * 64)
+
+
+def test_a_network_with_a_layer_under_two_names_is_saved(tmp_path: Path) -> None:
+    trained, loaded = (torch.nn.Sequential(*2 * [torch.nn.Linear(3, 3)]) for _ in range(2))
+    save_tensors(tmp_path / "tied.safetensors", trained.state_dict())
+    loaded.load_state_dict(load_tensors(tmp_path / "tied.safetensors", ""))
+    torch.testing.assert_close(loaded.state_dict(), trained.state_dict(), rtol=0, atol=0)

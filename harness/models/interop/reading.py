@@ -49,7 +49,7 @@ from harness.models.interop.torch_files import (
     read_safetensors,
     read_style,
 )
-from harness.models.tensor_files import tensors_sha256
+from harness.models.tensor_files import copy_tensors, tensors_sha256
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.style import PAPER_STYLE, TORCHVISION_STYLE, ViewStyle
@@ -244,7 +244,7 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
         notes = (*notes, ASSUMED_NORMALISATION)
     if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
         return replace(resnet, image_size=size, notes=notes)
-    state = {name: tensor.clone(memory_format=torch.contiguous_format) for name, tensor in encoder.state_dict().items()}
+    state = copy_tensors(encoder.state_dict())
     spec = replace(spec, tensors_sha256=tensors_sha256(state), features=features.shape[1])
     # runs build the network from a copy of its definition, in another folder, and load the stored tensors
     copy = Path(f"the copy of {reference}", spec.definition_file)

@@ -18,7 +18,7 @@ from harness.execution.encoders import load_encoder
 from harness.models.interop.backbones import TRAIN_AGAIN, define_backbone
 from harness.models.interop.import_options import metadata_file
 from harness.models.interop.resnets import TORCH_CONVENTIONS, EncoderConventions
-from harness.models.tensor_files import load_tensors
+from harness.models.tensor_files import copy_tensors, load_tensors
 from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import find_backbone
@@ -158,14 +158,14 @@ def load_encoder_tensors(store: RunsFolder, key: str, snapshot: Snapshot | None)
     trained = snapshot.file if snapshot else store.attempt_folder(key) / ENCODER_FILE
     record = store.read(key)
     if _is_untrained(store, key):  # it has no file, because its seed gives its weights
-        tensors = load_encoder(store, key).state_dict()
+        tensors = copy_tensors(load_encoder(store, key).state_dict())
     elif trained.exists():
         tensors = load_tensors(trained, TRAIN_AGAIN.format(key=key))
     elif record is not None and record.state == "diverged":
         raise ConfigError(f"{key} has no encoder, because it diverged", f"`harness explain {key}` shows how it ended")
     else:
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
-    return {name.removeprefix("network."): tensor.contiguous() for name, tensor in tensors.items()}
+    return {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
 
 
 def _is_untrained(store: RunsFolder, key: str) -> bool:
