@@ -119,6 +119,8 @@ def count_activation_bytes(
     leaves out tensors whose size does not depend on the number of images. Batch norm needs at least two.
     """
     shadow = copy.deepcopy(module).to(device).train()
+    for parameter in shadow.parameters():  # fine-tuning also trains frozen ones
+        parameter.requires_grad_(parameter.is_floating_point())
     for_two = _count_saved_bytes(shadow, forward, torch.zeros((2, *image_shape), device=device))
     for_three = _count_saved_bytes(shadow, forward, torch.zeros((3, *image_shape), device=device))
     return for_three - for_two

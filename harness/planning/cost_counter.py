@@ -51,15 +51,19 @@ def _count_on_device(store: RunsFolder, spec: EncoderSpec, size: int, device: st
         recomputed = kept
         if isinstance(encoder, ResNet):
             recomputed = pass_cost.count_checkpointed_bytes(encoder, image_shape)
+        parameters = pass_cost.count_parameters(encoder)
+        obstacle = find_training_obstacle(encoder)
+        if parameters and not kept:
+            obstacle = "its forward pass computes no gradients, as under torch.no_grad"
         return EncoderCost(
-            parameters=pass_cost.count_parameters(encoder),
+            parameters=parameters,
             features=encoder.features,
             depth=pass_cost.count_depth(encoder),
             recomputed=round(recomputed / kept, 3) if kept else 1.0,
             multiply_adds={size: pass_cost.count_multiply_adds(encoder, (1, *image_shape), device)},
             kept_bytes={size: kept},
             map_bytes={size: pass_cost.count_largest_map_bytes(encoder, image_shape, device)},
-            obstacle=find_training_obstacle(encoder),
+            obstacle=obstacle,
         )
 
 

@@ -45,7 +45,7 @@ class WorkloadShape:
 def check_trainable(encoder: str, obstacle: str) -> None:
     """Raise ConfigError if an encoder cannot be trained. `obstacle` is the reason (see `EncoderCost`)."""
     if obstacle:
-        remedy = "evaluate it frozen, or use torch.nn.BatchNorm2d with running statistics"
+        remedy = "evaluate it frozen, or build it without torch.no_grad, and with torch's usual batch norms"
         raise ConfigError(f"{encoder} cannot be trained, because {obstacle}", remedy)
 
 

@@ -101,6 +101,14 @@ def test_an_update_equals_that_of_the_library(library: str, spec: FinetuneSpec, 
     task.close()
 
 
+def test_an_encoder_that_its_file_has_frozen_is_trained_whole(spec: FinetuneSpec, digits: Dataset) -> None:
+    encoder = Foreign().eval().requires_grad_(False)
+    before = copy.deepcopy(encoder.blocks.state_dict())
+    results_after_two_updates(begun(spec, digits, encoder), lambda _task: {})
+    unchanged = [name for name, tensor in encoder.blocks.state_dict().items() if torch.equal(tensor, before[name])]
+    assert unchanged == ["0.norm.num_batches_tracked", "1.norm.num_batches_tracked"]
+
+
 def test_a_batch_norm_that_computes_something_else_is_refused(spec: FinetuneSpec, digits: Dataset) -> None:
     """Check that a subclass of batch norm does not silently lose what it adds."""
 

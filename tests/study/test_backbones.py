@@ -245,3 +245,22 @@ def test_dino_continues_a_foreign_model_on_a_gpu(write: Callable[[Path, str], ob
     with forbid_host_waits():
         train_step(state, groups)
     assert losses[1] == pytest.approx(losses[0], rel=5e-3)
+
+
+@pytest.mark.parametrize(
+    ("more", "named"),
+    [
+        ("def build_encoder(build=build_encoder): return build().requires_grad_(False)", "requires_grad_(False)"),
+        (
+            "import torch\nclass Still(nn.Sequential):\n    forward = torch.no_grad()(nn.Sequential.forward)\n"
+            "def build_encoder(build=build_encoder): return Still(build())",
+            "torch.no_grad",
+        ),
+    ],
+)
+def test_a_backbone_that_pretraining_would_not_change_is_refused(
+    more: str, named: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_python_encoder(Path("net.py"), PYTHON_ENCODER + more)
+    assert main([*sweep_command(*SHORT, "model.encoder=net.py"), "--seeds", "1", "--debug"]) != 0
+    assert mentions("".join(capsys.readouterr()), named)

@@ -46,8 +46,7 @@ class Finetuning(FinetuneTask[Classifier]):
         self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter, spec.data.style)
         total = count_updates(spec, feed.images)
         torch.manual_seed(spec.seed)
-        network = Classifier(encoder, dataset.classes)
-        adopt_batch_norms(network)
+        network = build_classifier(encoder, dataset.classes)
         network.to(ranks.device, parameter_dtype(spec.precision)).train()
         if spec.statistics_steps is not None:
             norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, feed.images, spec.batch_size))
@@ -85,6 +84,13 @@ class Finetuning(FinetuneTask[Classifier]):
     def save_network(self, path: Path) -> None:
         """Save the encoder and classifier with running statistics, for a test if their hyperparameters are chosen."""
         save_tensors(path, self.network.state_dict())
+
+
+def build_classifier(encoder: Encoder, classes: int) -> Classifier:
+    """Return the network that fine-tuning trains, including any parts that the encoder's file has frozen."""
+    network = Classifier(encoder, classes).requires_grad_()
+    adopt_batch_norms(network)
+    return network
 
 
 class NearChanceError(Diverged):

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.evaluation.classification import Scorer
-from harness.evaluation.finetune.compute import Finetuning
+from harness.evaluation.finetune.compute import Finetuning, build_classifier
 from harness.evaluation.finetune.spec import FinetuneSpec
 from harness.evaluation.running import Run
 from harness.evaluation.selection import EvaluationResult
@@ -49,6 +49,4 @@ def _train(run: Run, spec: FinetuneSpec, *scored: str) -> Finetuning:
 
 
 def build_network(encoder: Encoder, classes: int) -> Classifier:
-    network = Classifier(encoder, classes)
-    adopt_batch_norms(network)
-    return network
+    return build_classifier(encoder, classes)
