@@ -58,7 +58,11 @@ def load_plain_encoder(store: RunsFolder, key: str, snapshot: Path | None = None
 
 def build_encoder(store: RunsFolder, key: str) -> Encoder:
     """Build the encoder of a run without loading its weights; this also works on the meta device."""
-    spec = read_spec(store, key, EncoderSpec)
+    return build_described_encoder(read_spec(store, key, EncoderSpec), store)
+
+
+def build_described_encoder(spec: EncoderSpec, store: RunsFolder) -> Encoder:
+    """Build the encoder that a spec describes, as every evaluation does; `store` has the files of imports."""
     backbone = find_backbone(spec)
     if backbone is not None:
         return build_backbone(backbone, store)

@@ -24,6 +24,7 @@ from torch import Tensor, nn
 from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError, describe_error, first_line
 from harness.core.files import write_json
 from harness.core.text import Say
+from harness.execution.encoders import build_described_encoder
 from harness.methods.base import Method
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
@@ -47,7 +48,7 @@ UPDATES_BEFORE_CHECKPOINT = 2  # one more step follows it
 LEAST_UPDATES_IN_EPOCH = 8  # so that the steps taken mid-training come before the end
 LEAST_EPOCHS = 100  # of the run in which each parameter must get a gradient; a freeze may outlast a short run
 SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the steps of a ViT would take a minute
-SAME_LOSS = 1e-4  # the largest relative difference of two losses that counts as rounding
+ROUNDING = 1e-4  # the largest relative difference of two losses or features that counts as rounding
 TWIN_LIKENESS = 0.9  # any closer, and the logarithm of their distance would magnify rounding errors
 NAMED_AT_MOST = 3  # values or parameters in a message
 # the causes of errors that more images would not mend; the errors that the harness raises itself have none
@@ -115,6 +116,8 @@ def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -
         _check_on_small_images(spec, check)
     except _TooFewImagesError as error:
         _check_shapes(spec, file, store)
+        small = _shrink(spec, spec.data.image_size, FEW_IMAGES)
+        _check_saved_encoder(_build_small_state(spec, small, file, store), small, store)
         warn(f"could not check whether {file.name} resumes exactly, because {error}")
         return False
     for remark in remarks:
@@ -248,6 +251,26 @@ def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pre
         problem = f"{name} gives different results when a step is repeated from a checkpoint"
         raise MethodRefusedError(problem, "do not use the clock, files, or random number generators other than torch's")
     _check_loss_changes_no_buffer(whole, resumed, small)
+    _check_saved_encoder(whole, small, store)
+
+
+@torch.no_grad()
+def _check_saved_encoder(state: TrainingState, spec: PretrainSpec, store: RunsFolder) -> None:
+    """Raise MethodRefusedError unless evaluations would rebuild the trained encoder; `state` is used up."""
+    trained = state.method.encoder.eval()
+    for parameter in trained.parameters():
+        if parameter.ndim == 1:  # a scale that starts at 0 would hide the layers before it
+            parameter.add_(0.1)
+    images = _draw_views(state, spec)[0]
+    rebuilt = build_described_encoder(spec, store).to(images.dtype).eval()
+    try:
+        rebuilt.load_state_dict(trained.state_dict())
+        torch.testing.assert_close(rebuilt(images), trained(images), rtol=ROUNDING, atol=ROUNDING, equal_nan=True)
+    except (AssertionError, RuntimeError) as error:
+        raise MethodRefusedError(
+            f"{state.method.name} changes its encoder, but evaluations would load its weights into the original one",
+            "define the changed encoder in a Python file and pass it with --backbone, or keep new layers beside it",
+        ) from error
 
 
 def _describe_idle_parts(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> Iterator[str]:
@@ -349,7 +372,7 @@ def _compare_halves(method: Method, views: tuple[Tensor, ...]) -> None:
     halves = torch.arange(len(views[0]) // 2 * 2).view(2, -1)
     expected = _simulate_loss(method, views, halves.view(1, -1))
     shared = _simulate_loss(method, views, halves)
-    is_same = partial(math.isclose, shared, rel_tol=SAME_LOSS, abs_tol=SAME_LOSS / 100)
+    is_same = partial(math.isclose, shared, rel_tol=ROUNDING, abs_tol=ROUNDING / 100)
     seeded = torch.Generator().manual_seed(0).get_state()  # each simulated process has begun with this state
     if not is_same(expected) and not torch.equal(torch.get_rng_state(), seeded):
         # the loss draws random numbers, which an image keeps only if it keeps its row in a process

@@ -92,6 +92,18 @@ FAULTS = {
         {"loss": "z = self.head(y.detach())"},
         ("Mine", "self.backbone.conv1.weight", "detach"),
     ),
+    "changed stride": ({"init": "encoder.conv1.stride = (1, 1)"}, ("Mine", "--backbone")),
+    "layer added to the encoder": (
+        {"init": "encoder.pool = torch.nn.Conv2d(16, 16, 1)"},
+        ("Mine", "--backbone"),
+    ),
+    "change behind a scale of 0": (
+        {
+            "init": "block = encoder.layer1[0]; block.conv2.padding_mode = 'reflect'; "
+            "torch.nn.init.zeros_(block.bn2.weight); block.requires_grad_(False)"
+        },
+        ("Mine", "--backbone"),
+    ),
     "more images than the run has": ({"loss": "z.topk(9, dim=0)"}, ("out of range",)),
     "fault behind a need for more images": (
         {"loss": "z.topk(5, dim=0); self.centre.add_(1)"},

@@ -11,7 +11,6 @@ from harness.evaluation.running import Run
 from harness.evaluation.selection import EvaluationResult
 from harness.models.encoder import Encoder
 from harness.models.heads import Classifier
-from harness.models.norm import adopt_batch_norms
 from harness.models.tensor_files import load_tensors, tensors_sha256
 from harness.specs.choice import NETWORK_FILE
 
