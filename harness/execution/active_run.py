@@ -160,6 +160,7 @@ class ActiveRun:
         return ended
 
     def _find_caveats(self, record: Record) -> Iterator[str]:
+        yield from record.caveats
         if not self.spec.is_candidate:  # its choice has the same data
             yield from caveats.describe_copy(self.spec)
         yield from caveats.describe_first_weights(self.spec, self.store)

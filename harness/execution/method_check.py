@@ -9,6 +9,7 @@ handles quickly. If that is still not the run's batch size, only its shapes are 
 """
 
 import io
+import json
 import math
 import pickle
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -22,8 +23,7 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError, describe_error, first_line
-from harness.core.files import write_json
-from harness.core.text import Say
+from harness.core.files import read_file, write_json
 from harness.execution.encoders import build_described_encoder
 from harness.methods.base import Method
 from harness.models.norm import set_momentum, update_running_stats
@@ -62,46 +62,47 @@ class _TooFewImagesError(Exception):
 
 
 def check_at_first_use(
-    spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say, announce: Callable[[], None] = lambda: None
-) -> None:
-    """Check a method unless a pass is already recorded; raise ConfigError in all processes if it fails.
+    spec: PretrainSpec, file: Path, store: RunsFolder, announce: Callable[[], None] = lambda: None
+) -> list[str]:
+    """Check a method unless it has passed before, and return the remarks; if it fails, all processes raise.
 
-    The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate. `announce` is
-    called before the method check begins. A check that calls `warn` records no pass, so its remark is repeated.
+    The verdict is shared by runs that differ only in their seed, length, dataset or learning rate. `announce` is
+    called before the method check begins.
     """
     facts = {
         "model": to_json_value(spec.model),
         "objective": to_json_value(spec.objective),
         "views": len(spec.sized_views()),
+        "images": spec.bn_batch_size,
         "torch": torch.__version__,
     }
-    verdict = store.check_file(METHOD_CHECKS_FOLDER, facts)
+    verdict_file = store.check_file(METHOD_CHECKS_FOLDER, facts)
 
     own_error: ConfigError | None = None  # only the first process has it, with its traceback
 
-    def find_refusal() -> tuple[str, str, str | None] | None:
+    def find_verdict() -> dict[str, Any]:
         nonlocal own_error
-        if verdict.exists():
-            return None
+        if verdict_file.exists():
+            return dict(json.loads(read_file(verdict_file)))
         announce()
         try:
             with torch.random.fork_rng(devices=[]):  # the process may be a user's notebook
-                has_passed = check_method(spec, file, store, warn)
+                passed = {**facts, "remarks": check_method(spec, file, store)}
         except ConfigError as error:
             own_error = error
-            return type(error).__name__, error.problem, error.remedy
-        if has_passed:
-            write_json(verdict, facts)
-        return None
+            return {"refusal": (type(error).__name__, error.problem, error.remedy)}
+        write_json(verdict_file, passed)
+        return passed
 
-    refusal = broadcast_from_rank0(find_refusal)
-    if refusal is not None:
-        kind, problem, remedy = refusal
+    verdict = broadcast_from_rank0(find_verdict)
+    if "refusal" in verdict:
+        kind, problem, remedy = verdict["refusal"]
         raise own_error or REFUSALS.get(kind, ConfigError)(problem, remedy)
+    return list(verdict["remarks"])
 
 
-def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> bool:
-    """Raise MethodRefusedError if a method fails the single-process check; return whether it had no remark."""
+def check_method(spec: PretrainSpec, file: Path, store: RunsFolder) -> list[str]:
+    """Return the remarks of the single-process check; raise MethodRefusedError if the method fails it."""
     remarks: list[str] = []
 
     def check(small: PretrainSpec) -> None:
@@ -118,22 +119,25 @@ def check_method(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -
         _check_shapes(spec, file, store)
         small = _shrink(spec, spec.data.image_size, FEW_IMAGES)
         _check_saved_encoder(_build_small_state(spec, small, file, store), small, store)
-        warn(f"could not check whether {file.name} resumes exactly, because {error}")
-        return False
-    for remark in remarks:
-        warn(remark)
-    return not remarks
+        return [f"could not check whether {_name_method(spec)} resumes exactly, because {error}"]
+    return remarks
 
 
-def check_shared_batch(spec: PretrainSpec, file: Path, store: RunsFolder, warn: Say) -> None:
-    """Raise MethodRefusedError if the loss changes when two processes share its batch.
+def check_shared_batch(spec: PretrainSpec, file: Path, store: RunsFolder) -> list[str]:
+    """Raise MethodRefusedError if the loss changes when two processes share its batch; return any remarks.
 
     Every process of a run calls this, so that none waits for ever if the loss uses torch.distributed itself.
     """
     try:
         _check_on_small_images(spec, partial(_check_halves, spec, file, store))
     except _TooFewImagesError as error:
-        warn(f"could not check whether {file.name} lacks a `gather`, because {error}")
+        return [f"could not check whether {_name_method(spec)} lacks a `gather`, because {error}"]
+    return []
+
+
+def _name_method(spec: PretrainSpec) -> str:
+    assert spec.objective.method is not None, "only custom methods are checked"
+    return spec.objective.method.name
 
 
 def find_unused_settings(spec: PretrainSpec, file: Path, store: RunsFolder, settings: Collection[str]) -> set[str]:
@@ -257,11 +261,15 @@ def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: Pre
 @torch.no_grad()
 def _check_saved_encoder(state: TrainingState, spec: PretrainSpec, store: RunsFolder) -> None:
     """Raise MethodRefusedError unless evaluations would rebuild the trained encoder; `state` is used up."""
-    trained = state.method.encoder.eval()
+    trained = state.method.encoder.train()
     for parameter in trained.parameters():
         if parameter.ndim == 1:  # a scale that starts at 0 would hide the layers before it
             parameter.add_(0.1)
     images = _draw_views(state, spec)[0]
+    set_momentum(trained, 1.0)  # with its initial statistics, a deep network may lose all traces of the images
+    trained(images)
+    update_running_stats([trained])
+    trained.eval()
     rebuilt = build_described_encoder(spec, store).to(images.dtype).eval()
     try:
         rebuilt.load_state_dict(trained.state_dict())

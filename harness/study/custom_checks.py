@@ -8,7 +8,7 @@ from pathlib import Path
 from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
-from harness.core.text import Say
+from harness.core.text import Say, print_notice
 from harness.planning.plan import (
     Plan,
     PlannedRun,
@@ -48,10 +48,12 @@ def _check_method(spec: PretrainSpec, file: Path, site: Site, say: Say, *, share
     from harness.execution import method_check  # noqa: PLC0415  # imports torch
 
     announce = partial(say, f"checking {file.name} with a few training steps on random data")
-    method_check.check_at_first_use(spec, file, site.store, say, announce)
+    remarks = method_check.check_at_first_use(spec, file, site.store, announce)
     method = spec.objective.method
     if shares_batch and method and method.is_class:  # a loss function always gets the gathered batch
-        method_check.check_shared_batch(spec, file, site.store, say)
+        remarks += method_check.check_shared_batch(spec, file, site.store)
+    for remark in remarks:
+        print_notice(remark)
 
 
 def check_custom_transforms(plan: Plan, site: Site) -> None:

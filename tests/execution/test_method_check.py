@@ -114,10 +114,8 @@ FAULTS = {
 
 def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
     """Check the method in a file; with `home`, as a run does."""
-    if home is None:
-        method_check.check_method(spec or custom_method_spec(path), path, RunsFolder(path.parent / "runs"), pytest.fail)
-    else:
-        method_check.check_at_first_use(spec or custom_method_spec(path), path, RunsFolder(home / "runs"), pytest.fail)
+    run_check = method_check.check_method if home is None else method_check.check_at_first_use
+    assert run_check(spec or custom_method_spec(path), path, RunsFolder((home or path.parent) / "runs")) == []
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -192,7 +190,7 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, run_context: RunCon
 def test_a_method_is_checked_once_unless_it_was_edited_or_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(method_check, "check_method", checked := Mock())
+    monkeypatch.setattr(method_check, "check_method", checked := Mock(return_value=[]))
     path = tmp_path / "mine.py"
     shutil.copy(EXAMPLE_METHODS["vicreg"], path)
     for epochs in (1, 2):
@@ -255,7 +253,7 @@ def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, runs: RunsFo
     path = write_module_method(tmp_path, loss=loss)
     check(path)  # one process may train it
     with raises_naming(MethodRefusedError, "self.gather", "HARNESS_DEVICES=1"):
-        method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+        assert method_check.check_shared_batch(custom_method_spec(path), path, runs) == []
 
 
 @pytest.mark.parametrize(
@@ -263,13 +261,13 @@ def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, runs: RunsFo
 )
 def test_a_loss_that_gathers_may_share_its_batch(loss: str, runs: RunsFolder, tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss=loss)
-    method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+    assert method_check.check_shared_batch(custom_method_spec(path), path, runs) == []
 
 
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_may_share_their_batch(name: str, runs: RunsFolder) -> None:
     for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):
-        method_check.check_shared_batch(spec, EXAMPLE_METHODS[name], runs, pytest.fail)
+        assert method_check.check_shared_batch(spec, EXAMPLE_METHODS[name], runs) == []
 
 
 @pytest.mark.parametrize(("loss", "is_refused"), [(LOCAL_NEGATIVES, True), (ALL_NEGATIVES, False)])
@@ -278,7 +276,7 @@ def test_a_missing_gather_is_found_in_a_loss_that_needs_more_images(
 ) -> None:
     path = write_module_method(tmp_path, loss=f"z.topk(5, dim=0); {loss}")
     with pytest.raises(MethodRefusedError) if is_refused else nullcontext():
-        method_check.check_shared_batch(custom_method_spec(path, update=16, statistics=16), path, runs, pytest.fail)
+        assert method_check.check_shared_batch(custom_method_spec(path, update=16, statistics=16), path, runs) == []
 
 
 @pytest.mark.parametrize("queue", [16, 65536])
@@ -291,13 +289,13 @@ def test_a_search_for_neighbours_must_gather(
     search = f"bank = torch.cat([{keys}, self.queue]); z = bank[(z @ bank.T).topk(5).indices] - z[:, None].flip(2)"
     path = write_module_method(tmp_path, init, f"z = torch.nn.functional.normalize(z); {search}")
     with pytest.raises(MethodRefusedError) if is_refused else nullcontext():
-        method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+        assert method_check.check_shared_batch(custom_method_spec(path), path, runs) == []
 
 
 def test_the_documented_mean_shift_passes_both_checks(runs: RunsFolder, tmp_path: Path) -> None:
     path = write_documented_method("docs/methods.md", "mean_shift.py", tmp_path)
     check(path)
-    method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+    assert method_check.check_shared_batch(custom_method_spec(path), path, runs) == []
 
 
 def test_a_method_with_labels_gets_them_in_both_checks(runs: RunsFolder, tmp_path: Path) -> None:
@@ -306,7 +304,7 @@ def test_a_method_with_labels_gets_them_in_both_checks(runs: RunsFolder, tmp_pat
     path.write_text(path.read_text().replace("@method()", "@method(labels=True)"))
     check(path)
     with raises_naming(MethodRefusedError, "self.gather"):
-        method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
+        assert method_check.check_shared_batch(custom_method_spec(path), path, runs) == []
 
 
 REGULARISED = """import torch
@@ -341,9 +339,11 @@ def test_a_setting_that_changes_no_gradient_gets_a_remark_each_time(
 ) -> None:
     path = tmp_path / "mine.py"
     path.write_text(REGULARISED.format(declared, loss))
-    remarks: list[str] = []
+    remarks = []
+    announce = Mock()
     for _ in range(2):
-        method_check.check_at_first_use(custom_method_spec(path), path, runs, remarks.append)
+        remarks += method_check.check_at_first_use(custom_method_spec(path), path, runs, announce)
+    announce.assert_called_once()
     assert [mentions(remark, "lam") for remark in remarks] == [True, True] * is_dead
 
 
@@ -358,8 +358,7 @@ def test_an_edit_in_place_that_breaks_the_gradient_is_refused(tmp_path: Path) ->
 def test_a_saved_buffer_that_never_changes_gets_a_remark(persistent: bool, runs: RunsFolder, tmp_path: Path) -> None:
     init = f"self.register_buffer('scale', torch.ones(4), persistent={persistent})"
     path = write_module_method(tmp_path, init, "z = z * self.scale")
-    remarks: list[str] = []
-    method_check.check_method(custom_method_spec(path), path, runs, remarks.append)
+    remarks = method_check.check_method(custom_method_spec(path), path, runs)
     assert [mentions(remark, "self.scale") for remark in remarks] == [True] * persistent
 
 
@@ -370,8 +369,7 @@ def test_small_crops_that_train_nothing_get_a_remark(
     path = tmp_path / "mine.py"
     path.write_text(REGULARISED.format("float = 1", loss).replace("(p1, p2)", "(p1, p2, *_)"))
     spec = replace(custom_method_spec(path), data=example_spec("dino").data)
-    remarks: list[str] = []
-    method_check.check_method(spec, path, runs, remarks.append)
+    remarks = method_check.check_method(spec, path, runs)
     assert len(remarks) == remark_count
 
 
@@ -396,8 +394,8 @@ def test_a_setting_that_acts_after_the_update_gets_no_remark(tmp_path: Path) -> 
 
 def test_a_loss_that_is_no_number_is_not_passed_in_silence(runs: RunsFolder, tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss="z = (-z.square()).log()")
-    method_check.check_shared_batch(custom_method_spec(path), path, runs, warn := Mock())
-    warn.assert_called_once()
+    remarks = method_check.check_shared_batch(custom_method_spec(path), path, runs)
+    assert len(remarks) == 1
 
 
 @pytest.mark.parametrize(
@@ -415,9 +413,8 @@ def test_a_batch_beyond_a_cpu_is_checked_for_its_shapes(
     path = write_module_method(tmp_path, loss=f"assert len(z) == 2**14; {line}")
     spec = custom_method_spec(path, update=2**14, statistics=2**14)
     with raises_naming(CustomCodeError, refusal) if refusal else nullcontext():
-        method_check.check_at_first_use(spec, path, runs, warn := Mock())
-    assert warn.call_count == (refusal is None)
-    assert not list(runs.path.parent.glob(f"{METHOD_CHECKS_FOLDER}/*"))
+        assert len(method_check.check_at_first_use(spec, path, runs)) == 1
+    assert len(list(runs.path.parent.glob(f"{METHOD_CHECKS_FOLDER}/*"))) == (refusal is None)
 
 
 def _end_of_a_rank(_rank: int, key: str, run_context: RunContext) -> str:

@@ -38,9 +38,12 @@ def test_a_term_without_a_gradient_is_refused_before_any_run(capsys: Capture) ->
 
 def test_a_weight_that_trains_nothing_is_named_but_trained(capsys: Capture) -> None:
     Path("mine.py").write_text(LOSS.format("", "byol + lam * t1.std()"))
-    run_here("mine.py", *SHORT, "--name", "dead")
-    assert mentions("".join(capsys.readouterr()), "`lam`")
-    assert read_scores("dead")
+    for name, seeds in (("dead", "2"), ("later", "3")):  # the second command finds the stored verdict
+        run_here("mine.py", *SHORT, "--seeds", seeds, "--name", name)
+        assert "".join(capsys.readouterr()).count("`lam`") == 1
+        assert read_scores(name)
+        notes = Path("home", "experiments", name, "supporting", f"{name}.notes.md").read_text()
+        assert notes.replace("\\", "").count("`lam`") == 1
 
 
 def test_byol_with_a_term_of_weight_0_equals_byol_in_every_column() -> None:

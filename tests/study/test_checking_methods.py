@@ -81,17 +81,17 @@ def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
     assert torch.equal(torch.get_rng_state(), generator)
 
 
-@pytest.mark.parametrize(("options", "verdicts"), [("", 1), pytest.param(LARGE, 0, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(("options", "is_checked"), [("", True), pytest.param(LARGE, False, marks=pytest.mark.soak)])
 def test_the_whitening_loss_of_lightly_is_not_refused(
-    options: str, verdicts: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    options: str, is_checked: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a loss which needs many images passes, or else that the command goes on and names its error."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")  # or else lightly looks for updates online
     pytest.importorskip("lightly.loss")
     Path("mine.py").write_text(WHITENING)
     assert main([*SWEEP.split(), *options.split()]) == 0
-    assert len(list(Path().glob(f"{METHOD_CHECKS_FOLDER}/*"))) == verdicts
-    assert ("w_size" in capsys.readouterr().out) == (verdicts == 0)
+    assert len(list(Path().glob(f"{METHOD_CHECKS_FOLDER}/*"))) == 1
+    assert ("w_size" in capsys.readouterr().err) != is_checked
 
 
 @pytest.mark.parametrize(("gather", "code"), [pytest.param("self.gather", 0, marks=pytest.mark.soak), ("", 2)])

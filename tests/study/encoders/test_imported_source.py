@@ -150,14 +150,14 @@ def test_a_compiled_module_is_refused() -> None:
 def test_an_error_names_the_module() -> None:
     VALUES.write_text("\n1 / 0\n")
     with raises_naming(ConfigError, "mine.py", 4, "mylab/deep/values.py:2", "ZeroDivisionError"):
-        check_method(custom_method_spec(MINE), MINE, read_site().store, pytest.fail)
+        check_method(custom_method_spec(MINE), MINE, read_site().store)
 
 
 def test_state_in_a_module_is_named() -> None:
     MINE.write_text(GLOBAL_QUEUE.replace("QUEUE = []", "import utils").replace("QUEUE", "utils.QUEUE"))
     Path("own/utils.py").write_text("QUEUE = []\n")
     with raises_naming(MethodRefusedError, "QUEUE", "utils.py"):
-        check_method(custom_method_spec(MINE), MINE, read_site().store, pytest.fail)
+        check_method(custom_method_spec(MINE), MINE, read_site().store)
 
 
 def test_a_run_records_every_version_of_its_packages(

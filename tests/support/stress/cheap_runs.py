@@ -50,7 +50,7 @@ class CheapRuns:
         patch.setattr("harness.execution.run.evaluate", self.evaluate)
         patch.setattr("harness.execution.run.evaluate_together", self.evaluate_together)
         # these checks train for a few steps
-        patch.setattr("harness.execution.method_check.check_at_first_use", lambda *_: None)
+        patch.setattr("harness.execution.method_check.check_at_first_use", lambda *_: [])
         patch.setattr("harness.execution.transform_check.check_if_prepared", lambda *_: None)
 
     def pretrain(self, run: ActiveRun, spec: PretrainSpec) -> Record:
