@@ -82,7 +82,7 @@ class ProfileFile:
 
     Attributes:
         machine: the machine in experiments/machines.yaml for which costs are estimated.
-        extends: a base profile, whose rules apply to the settings that this profile does not cover.
+        extends: a base profile, whose rules apply unless this profile has an equally or more specific rule.
         datasets: maps public datasets to their replacements.
         synthetic_datasets: whether all other public datasets are replaced by synthetic datasets, including in Table 10.
         image_size: the pretraining image size in pixels, and the upper limit for evaluations with a fixed image size.
@@ -145,12 +145,16 @@ class Profile:
         return cls(tuple(files))
 
     def list_rules(self, kind: str, root: str, method: str, values: Mapping[str, Any]) -> list[tuple[str, Assignment]]:
-        """Return the rules for a run that builds on the file `root`, from the most general to the most specific."""
+        """Return the rules for a run that builds on the file `root`, from the most general to the most specific.
+
+        Among equally specific rules, those of a profile follow those of its base.
+        """
         rules = []
-        for file, document, sections in reversed(self.files):
+        for file, document, _ in reversed(self.files):
             for name, value, place in file.replace_common_settings(kind, values):
                 rules.append((name, Assignment(Rule(value=value), Place(document.where(place)))))
-            for section in (kind, f"own.{root}", f"methods.{method}"):
+        for section in (kind, f"own.{root}", f"methods.{method}"):
+            for _, _, sections in reversed(self.files):
                 rules += sections.get(section, {}).items()
         return rules
 

@@ -73,8 +73,13 @@ def test_a_profile_extends_another() -> None:
     assert (small.model.encoder, usual.model.encoder) == ("resnet_tiny", "resnet18_cifar")
     assert small.optimizer.base_lr == usual.optimizer.base_lr == 2.0
     raft = [pretrainings_by_cell(expand_table("raft1", name, 1, "byol"))["byol"] for name in ("cpu-evening", "cifar10")]
-    assert [run.schedule.epochs for run in raft] == [10, 300], "its own general rules precede special ones of its base"
+    assert [run.schedule.epochs for run in raft] == [10, 300]
     assert [run.data.image_size for run in (small, usual, *raft)] == [32, 32, 32, 96]
+
+
+def test_a_specific_rule_of_a_base_profile_wins_over_a_general_rule() -> None:
+    raft = pretrainings_by_cell(expand_table("raft1", "cpu-evening", 1, "byol"))["byol"]
+    assert (raft.global_batch_size, raft.bn_batch_size) == (128, 128)
 
 
 def test_conversions_of_the_laptop_profile() -> None:
