@@ -336,14 +336,11 @@ def _check_learning_rate(stack: Stack) -> None:
         optimizer = layer.get(OPTIMIZER, optimizer)
         if BASE_LR in layer:
             rated = optimizer
-    is_override = optimizer.is_literal and OPTIMIZER in stack.of_cell
-    if is_override and BASE_LR in stack.literal and not rated.is_literal:  # as if both were in `--set`
-        return
     before, after = find_algorithm(rated.value), find_algorithm(optimizer.value)
     is_same_family = before and after and before.family == after.family
     if rated.value != optimizer.value and not is_same_family:
         problem = f"{OPTIMIZER}: {optimizer.value} would use a learning rate meant for {rated.value}"
-        raise ConfigError(f"{optimizer.where}: {problem}", f"set {BASE_LR} as well")
+        raise ConfigError(f"{optimizer.where}: {problem}", f"set {BASE_LR} in the same place")
 
 
 def _before_training(spec: PretrainSpec) -> UntrainedEncoderSpec:
