@@ -71,7 +71,12 @@ def l2_normalize(x: Tensor) -> Tensor:
 
 
 def cosine_tau(step: int, total: int, tau_base: float) -> float:
-    """Return the EMA decay at step k of K, which rises to 1: tau = 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2."""
+    """Return the EMA decay at step k of K, which rises to 1: tau = 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2.
+
+    A decay of 0 stays 0: as in Table 5a, the target is then a copy of the online network at every step.
+    """
+    if tau_base == 0:
+        return 0.0
     return 1 - (1 - tau_base) * (math.cos(math.pi * min(step / total, 1)) + 1) / 2
 
 

@@ -180,6 +180,7 @@ class ObjectiveSpec:
         tau_base: the target network's initial EMA decay rate tau. 0 is equivalent to the target `stop_gradient`, and 1
             to `constant`.
         tau_schedule: `cosine` raises tau from `tau_base` to 1 during training; `constant` keeps it at `tau_base`.
+            A tau of 0 always stays 0.
         beta: the weight of the negative examples in the loss: 0 for BYOL, 1 for SimCLR.
         temperature: the temperature of the InfoNCE loss; None if beta is 0.
         cross_model: the weight of the distance between predictions and targets in the loss `align`.
@@ -226,6 +227,8 @@ class ObjectiveSpec:
         objective = replace(self, label_smoothing=0.0)
         if self.target == "ema" and self.tau_base in _LIMITS_OF_AVERAGE and not self.is_custom_class:
             objective = replace(objective, target=_LIMITS_OF_AVERAGE[self.tau_base])
+        if objective.tau_base == 0:
+            objective = replace(objective, tau_schedule="constant")
         if objective.target != "ema":
             objective = replace(objective, tau_base=None, tau_schedule="cosine")
         if self.name == "align":

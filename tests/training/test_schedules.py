@@ -27,6 +27,10 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
     np.testing.assert_allclose(taus, GOLDEN[f"sched{epochs}_tau"], rtol=0, atol=1e-6)
 
 
+def test_a_tau_of_0_stays_0() -> None:
+    assert [cosine_tau(step, 100, 0.0) for step in (0, 50, 100)] == [0, 0, 0]
+
+
 def test_the_learning_rate_starts_and_ends_at_0() -> None:
     assert warmup_and_decay(0, 100, 10, 2.0) == 0
     assert warmup_and_decay(5, 100, 10, 2.0) == pytest.approx(1.0)
