@@ -4,7 +4,7 @@
 kind: finetune
 evaluation: semi
 evaluation_version: 1
-data: {dataset: imagenet, train: simclr-1, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
+data: {train: simclr-1, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
 learning_rates: [0.01, 0.02, 0.05, 0.1, 0.005]
 epochs: [30, 50]
 batch_size: 1024

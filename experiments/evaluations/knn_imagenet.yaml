@@ -5,7 +5,7 @@
 kind: knn
 evaluation: knn_imagenet
 evaluation_version: 1
-data: {dataset: imagenet, train: train, select: valid, test: test, image_size: encoder}
+data: {train: train, select: valid, test: test, image_size: encoder}
 neighbours: [20, 200]
 temperature: 0.07
 precision: bfloat16

@@ -3,7 +3,7 @@
 kind: linear
 evaluation: linear_imagenet
 evaluation_version: 1
-data: {dataset: imagenet, train: train, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
+data: {train: train, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
 learning_rates: [0.4, 0.3, 0.2, 0.1, 0.05]
 momentum: 0.9
 epochs: 80

@@ -4,8 +4,7 @@
 kind: linear
 evaluation: linear_raft
 evaluation_version: 1
-data:
-  {dataset: cifar10, train: train+valid, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
+data: {train: train+valid, select: valid, test: test, image_size: encoder, crop_scale: [0.08, 1.0], flip_prob: 0.5}
 optimizer: adam
 learning_rates: [5.0e-4]
 momentum: 0.9

@@ -4,6 +4,6 @@
 kind: logistic
 evaluation: transfer
 evaluation_version: 1
-data: {dataset: food101, train: train, select: valid, test: test, image_size: encoder}
+data: {train: train, select: valid, test: test, image_size: encoder}
 strengths: {count: 45, low: 1.0e-6, high: 1.0e+5}
 cross_validate_below: 2000

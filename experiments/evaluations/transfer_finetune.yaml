@@ -4,11 +4,11 @@
 # tested once.
 # Not stated in the paper and chosen here: all 56 pairs, a cosine schedule that ends at 0, and crops of 8 to 100 % of
 # the area.
-# The cells of a table replace food101 by their own dataset.
+# The cells of a table name the dataset.
 kind: finetune
 evaluation: transfer
 evaluation_version: 1
-data: {dataset: food101, train: train, select: valid, test: test, image_size: 224, crop_scale: [0.08, 1.0], flip_prob: 0.5}
+data: {train: train, select: valid, test: test, image_size: 224, crop_scale: [0.08, 1.0], flip_prob: 0.5}
 learning_rates: [1.0e-4, 3.1623e-4, 1.0e-3, 3.1623e-3, 1.0e-2, 3.1623e-2, 1.0e-1]
 weight_decays: [0.0, 1.0e-6, 3.1623e-6, 1.0e-5, 3.1623e-5, 1.0e-4, 3.1623e-4, 1.0e-3]
 over_learning_rate: true

@@ -3,7 +3,7 @@
 kind: knn
 evaluation: transfer_knn
 evaluation_version: 1
-data: {dataset: food101, train: train, select: valid, test: test, image_size: 224}
+data: {train: train, select: valid, test: test, image_size: 224}
 crop: largest
 neighbours: [20, 200]
 temperature: 0.07

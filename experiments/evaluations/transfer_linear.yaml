@@ -3,9 +3,9 @@
 # on train and validation images, and this classifier is tested once.
 # Not stated in the paper and chosen here: the centre crop of the resized image, and the sum (not the mean) of the loss
 # over the images.
-# The cells of a table replace food101 by their own dataset.
+# The cells of a table name the dataset.
 kind: logistic
 evaluation: transfer
 evaluation_version: 1
-data: {dataset: food101, train: train, select: valid, test: test, image_size: 224}
+data: {train: train, select: valid, test: test, image_size: 224}
 strengths: {count: 45, low: 1.0e-6, high: 1.0e+5}

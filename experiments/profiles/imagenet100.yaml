@@ -20,8 +20,6 @@ pretrain:
   optimizer.trust_coefficient: {travel: 1.47}
   schedule.epochs: {table: {300: 200, 1000: 400, 200: 100, 10: 10}}
 own:
-  linear_raft:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet
-    data.dataset: {value: imagenet100}
-  raft_r18_300ep:
+  raft_r18_300ep:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet
     data.dataset: {value: imagenet100}
     objective.tau_base: {complement: 1.0}   # trains with Adam, for which no horizon was measured

@@ -65,11 +65,10 @@ own:
     batch_size: {value: 256}
   byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than the batch size, here 256
     model.projector: {table: {4096: 4096, 256: 128}}
-  linear_raft:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet
-    data.dataset: {value: imagenette}
+  linear_raft:
     learning_rates: {factor: 1.0}   # Adam, with the RAFT paper's learning rate and batch size
     batch_size: {factor: 1.0, floor: 1}
-  raft_r18_300ep:
+  raft_r18_300ep:   # RAFT's main dataset, CIFAR-10, is replaced like ImageNet
     data.dataset: {value: imagenette}
     optimizer.base_lr: {relative: 3.0e-4}
     schedule.batch_size: {value: 128}

@@ -131,7 +131,6 @@ own:
   linear_places365:
     epochs: {value: 200}   # 200 epochs of 120 images are 187 steps
   linear_raft:
-    data.dataset: {value: digits}
     learning_rates: {value: [5.0e-3]}   # 10 times the paper's value, because there are 20 epochs instead of 100
   transfer_finetune:
     learning_rates: {value: [0.1, 0.4]}   # training multiplies them by batch size / 256 = 32 / 256

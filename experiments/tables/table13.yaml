@@ -11,9 +11,9 @@ cells:
   - {id: byol_imagenet_places365, evaluation: linear_places365}
   - {id: byol_imagenet_imagenet}
   - {id: byol_places365_places365, recipe: byol_r50_1000ep_places365, evaluation: linear_places365}
-  - {id: byol_places365_imagenet, recipe: byol_r50_1000ep_places365}
+  - {id: byol_places365_imagenet, recipe: byol_r50_1000ep_places365, evaluate: {data.dataset: imagenet}}
   - {id: simclr_places365_places365, recipe: simclr_r50_1000ep_places365, evaluation: linear_places365}
-  - {id: simclr_places365_imagenet, recipe: simclr_r50_1000ep_places365}
+  - {id: simclr_places365_imagenet, recipe: simclr_r50_1000ep_places365, evaluate: {data.dataset: imagenet}}
   - id: "byol_imagenet_{dataset}"
     evaluation: transfer_linear
     grid:

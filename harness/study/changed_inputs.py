@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from harness.config.experiment.definition import ENCODER_KEYS, IMAGE_KEYS, Experiment, name_owner
+from harness.config.experiment.definition import DATASET_KEYS, ENCODER_KEYS, Experiment, name_owner
 from harness.config.experiment.reading import read_recipe_documents, read_saved
 from harness.config.experiment.writing import to_file_content
 from harness.config.find_files import (
@@ -28,7 +28,7 @@ def warn_of_changed_inputs(experiments: Iterable[Experiment]) -> None:
         warn_of_changed_files(experiment)
         for key, reference in _list_inputs(experiment):
             name = reference.removeprefix(IMPORT_PREFIX)
-            if key in IMAGE_KEYS:
+            if key in DATASET_KEYS:
                 _warn_if_images_changed(reference)
             elif reference not in ENCODER_NAMES and name in imports:
                 warn_if_source_changed(name)
@@ -48,7 +48,7 @@ def _list_inputs(experiment: Experiment) -> list[tuple[str, str]]:
         inputs.append((key, value))
         return value
 
-    map_values(to_file_content(experiment), (*ENCODER_KEYS, *IMAGE_KEYS), collect)
+    map_values(to_file_content(experiment), (*ENCODER_KEYS, *DATASET_KEYS), collect)
     for document in read_recipe_documents(experiment):
         imported = experiment.origin.imports.get(str(document.path), {})
         inputs += [(key, imported.get(word, word)) for key, word in list_encoders(document).items()]

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.experiment.definition import IMAGE_KEYS, NO_EVALUATION
+from harness.config.experiment.definition import DATASET_KEYS, NO_EVALUATION
 from harness.config.find_files import (
     DATASET_PREFIX,
     check_images_word,
@@ -37,7 +37,7 @@ def prepare_images(keys: Mapping[str, Any], say: Say) -> dict[str, str]:
     >>> prepare_images({"data": "dataset:cifar10", "seeds": 3}, print)
     {'data': 'cifar10'}
     """
-    sources = {key: keys[key] for key in IMAGE_KEYS if keys.get(key)}
+    sources = {key: keys[key] for key in DATASET_KEYS if keys.get(key)}
     for key, source in sources.items():
         check_images_word(source, Path(), f"--{key.replace('_', '-')}")
     if not any(map(_is_path, sources.values())):

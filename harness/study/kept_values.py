@@ -6,8 +6,7 @@ from harness.config.expansion.expand import expand_table
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import spell_value
-from harness.config.settings.layers import DATASET, select_literal
-from harness.config.settings.names import EVALUATION_PREFIX
+from harness.config.settings.layers import select_literal
 from harness.core.text import escape_controls, print_notice
 
 
@@ -42,6 +41,4 @@ def _list_stated_values(table_spec: TableSpec) -> dict[str, list[object]]:
         for setting, assignment in (select_literal(cell.effects.requested) | cell.declared.overrides).items():
             if not assignment.where.is_option:
                 values[setting].append(assignment.value)
-    if set(values.get(f"{EVALUATION_PREFIX}{DATASET}", ())) == set(values.get(DATASET, ())):  # `--data` states both
-        values.pop(f"{EVALUATION_PREFIX}{DATASET}", None)
     return values

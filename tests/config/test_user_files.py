@@ -297,7 +297,12 @@ def test_a_standalone_recipe_can_use_short_names_and_omit_irrelevant_settings() 
 @pytest.mark.parametrize("source", ["file", "option"])
 @pytest.mark.parametrize(
     ("evaluation", "dataset"),
-    [("linear", "cifar10"), ("logistic", "cifar10"), ("transfer_linear", "food101-synthetic")],
+    [
+        ("linear", "cifar10"),
+        ("logistic", "cifar10"),
+        ("transfer_linear", "cifar10"),
+        ("linear_places365", "places365-synthetic"),
+    ],
 )
 def test_the_evaluation_takes_the_dataset_and_image_size(evaluation: str, dataset: str, source: str) -> None:
     options: dict[str, Any] = {"set": {"dataset": "cifar10", "image_size": 32}} if source == "option" else {}
@@ -425,7 +430,7 @@ def test_a_value_that_affects_some_run_or_its_own_file_is_accepted() -> None:
 def test_a_standalone_evaluation_may_contain_required_but_inactive_settings() -> None:
     text = Path("experiments/evaluations/linear_imagenet.yaml").read_text()
     probe = first(BYOL, evaluate=write("probe.yaml", f"{text}augment: false", "")).evaluation
-    assert (probe.epochs, probe.data.dataset, probe.data.flip_prob) == (80, "imagenet", 0)
+    assert (probe.epochs, probe.data.dataset, probe.data.flip_prob) == (80, "digits", 0)
 
 
 # Saving

@@ -112,9 +112,6 @@ def _explain(cell: DeclaredCell, run: ResolvedRun, names: Sequence[str], resolve
         return stack.ignored[name]
     if cell.untrained and name.startswith(_OF_TRAINING):
         return _NO_EFFECT
-    if name == "objective.tau_schedule" and run.raw.objective.tau_base == 0:
-        is_constant = run.raw.objective.tau_schedule == "constant"
-        return "" if is_constant else "a tau of 0 stays 0; for a rising tau, start at a small value such as 1e-6"
     if name == VIEWS or any(_find_value(run.raw, part) == _find_value(run.canonical, part) for part in names):
         return ""
     # a value that was reset may still have an effect: τ = 0 changes the type of the target

@@ -28,6 +28,7 @@ from harness.config.settings.layers import (
     list_values,
     merge,
     nest_values,
+    overlay,
 )
 from harness.config.settings.names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS_KEYS, suggest_settings
 from harness.config.settings.profile import Profile
@@ -118,24 +119,27 @@ class Resolver:
         spec = encoder = pretraining.spec
         if cell.untrained:  # initial weights are evaluated with the same protocol as the trained ones
             encoder = _before_training(spec)
-        of_encoder = pretraining.merged.stack.literal
-        evaluation = self._resolve_evaluation(cell, profile, of_encoder, spec.data.image_size, spec.style)
+        of_encoder = {name: value for name, value in pretraining.merged.stack.literal.items() if name == IMAGE_SIZE}
+        evaluation = self._resolve_evaluation(
+            cell, profile, pretraining.merged, of_encoder, spec.data.image_size, spec.style
+        )
         return ResolvedCell(encoder, spec.data.image_size, pretraining, evaluation)
 
     def _resolve_imported(self, cell: DeclaredCell, profile: Profile) -> ResolvedCell:
         """Evaluate an imported encoder on the dataset of the trained rows, but at its own image size."""
         described = read_description(cell.imported or "", cell.recipe_where.text)
-        recipe = self._reader.stack_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
-        of_encoder = {name: assignment for name, assignment in recipe.literal.items() if name == DATASET}
+        stack = self._reader.stack_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
+        recipe = _merge_values(stack, profile, {})
+        of_encoder = {}
         if profile is _PAPER_SCALE:
-            size = _merge_values(recipe, profile).settings[IMAGE_SIZE].value
+            size = recipe.settings[IMAGE_SIZE].value
         else:
             size = described.image_size
             of_encoder[IMAGE_SIZE] = Assignment(ENCODER_IMAGE_SIZE, cell.recipe_where, is_literal=True)
             key = EVALUATION_PREFIX + IMAGE_SIZE
             if key in cell.changes:  # the profile must not shrink the cell's size either
                 cell = replace(cell, changes=cell.changes | {key: cell.changes[key]._replace(is_literal=True)})
-        evaluation = self._resolve_evaluation(cell, profile, of_encoder, size, described.spec.style)
+        evaluation = self._resolve_evaluation(cell, profile, recipe, of_encoder, size, described.spec.style)
         return ResolvedCell(described.spec, size, None, evaluation)
 
     def _resolve_pretraining(self, cell: DeclaredCell, profile: Profile) -> ResolvedRun:
@@ -143,7 +147,7 @@ class Resolver:
         custom = cell.custom
         if custom and custom.taken_from_byol:  # the profile may have other rules for the row's recipe than for BYOL's
             byols = replace(cell, recipe=custom.byol_recipe, overrides={})
-            byol = _merge_values(self._reader.stack_pretraining(byols), profile)
+            byol = _merge_values(self._reader.stack_pretraining(byols), profile, {})
             from_byol = {name: byol.settings[name] for name in custom.taken_from_byol}
             cell = replace(cell, changes={name: byol.paper[name] for name in from_byol} | cell.changes)
         key = _identify(cell, "", profile is _PAPER_SCALE, cell.recipe, from_byol)
@@ -157,18 +161,27 @@ class Resolver:
         return self._runs[key]
 
     def _resolve_evaluation(
-        self, cell: DeclaredCell, profile: Profile, of_encoder: Layer, image_size: int, style: ViewStyle
+        self,
+        cell: DeclaredCell,
+        profile: Profile,
+        pretraining: MergedValues,
+        of_encoder: Layer,
+        image_size: int,
+        style: ViewStyle,
     ) -> ResolvedRun | None:
         if cell.evaluation_name == NO_EVALUATION:
             return None
-        inherited = [of_encoder.get(DATASET), of_encoder.get(IMAGE_SIZE), image_size, style]
+        dataset = pretraining.settings[DATASET]
+        unscaled = (pretraining.paper | pretraining.stack.literal)[DATASET]
+        inherited = [dataset, unscaled, of_encoder, image_size, style]
         key = _identify(cell, EVALUATION_PREFIX, profile is _PAPER_SCALE, cell.evaluation_name, inherited)
         if key not in self._runs:
-            stack = self._reader.stack_evaluation(cell, of_encoder)
+            stack = self._reader.stack_evaluation(cell, of_encoder | {DATASET: unscaled})
+            # the profile may replace the pretraining dataset by another rule than a transfer dataset of that name
+            inherits = overlay(stack.layers)[DATASET] == unscaled
+            merged = _merge_values(stack, profile, {DATASET: dataset} if inherits else {})
             is_complete = not (profile is _PAPER_SCALE and stack.literal)
-            self._runs[key] = _build_evaluation(
-                _merge_values(stack, profile), image_size, style, self._precision, is_complete
-            )
+            self._runs[key] = _build_evaluation(merged, image_size, style, self._precision, is_complete)
         return self._runs[key]
 
 
@@ -179,17 +192,16 @@ def _identify(cell: DeclaredCell, prefix: str, *others: object) -> str:
     return repr((prefix, own, cell.method, cell.preset, cell.untrained, sorted(cell.left_out), others))
 
 
-def _merge_values(stack: Stack, profile: Profile, from_byol: Layer | None = None) -> MergedValues:
-    """Merge the layers and the profile. `from_byol` are final values from a table of the paper."""
-    from_byol = from_byol or {}
+def _merge_values(stack: Stack, profile: Profile, of_other_run: Layer) -> MergedValues:
+    """Merge the layers and the profile. The values `of_other_run` have been scaled already."""
     for name, assignment in stack.requested.items():
         if isinstance(assignment.value, list) and isinstance((stack.usual | stack.derived).get(name), int | float):
             example = f"--grid {stack.prefix}{name}={','.join(map(str, assignment.value))}"
             problem = f"{stack.prefix}{name}: takes one value, not {assignment.value}"
             raise ConfigError(f"{assignment.where}: {problem}", f"to compare several, use {example}")
     paper = merge(*map(_drop_literal, stack.layers))
-    scaling = scale_settings(profile, stack, paper, (from_byol | stack.literal).get(DATASET))
-    scaled = merge(paper, scaling.values, from_byol)
+    scaling = scale_settings(profile, stack, paper, (of_other_run | stack.literal).get(DATASET))
+    scaled = merge(paper, scaling.values, of_other_run)
     # a cell that ablates a dependent setting must keep its value, or its label would be wrong
     ablated = {name: scaled[name] for name in (BN_BATCH_SIZE, WARMUP) if name in stack.of_cell and name in scaled}
     match list_values(ablated | stack.literal):

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.experiment.cells import DeclaredCell
-from harness.config.experiment.definition import CUSTOM_DATA_EVALUATION, DEFAULT_RECIPE, Experiment
+from harness.config.experiment.definition import DEFAULT_RECIPE, Experiment
 from harness.config.find_files import FileKind, is_file_name
 from harness.config.place import Place
 from harness.config.settings.layers import (
@@ -41,8 +41,6 @@ from harness.specs.views import FurtherViews
 
 TRANSFORM = f"{VIEWS}.transform"
 BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # the only evaluations that a method may modify
-# Like the ImageNet evaluations, these use the pretraining dataset. All others measure transfer to a fixed dataset.
-_ON_PRETRAINING_DATA = (CUSTOM_DATA_EVALUATION, "linear_raft")
 _REMOVED = "every compared preset removes this augmentation; leave it out, or add a preset such as byol"
 _OF_A_GROUP = [field.name for field in fields(FurtherViews) if field.name not in list_defaults(FurtherViews)]
 
@@ -132,14 +130,12 @@ class StackReader:
         """Return which of the dataset and the image size an evaluation takes from the pretraining."""
         files = self._read("evaluations", evaluation, where)
         root, *_ = files
-        usual = list_values(files[root])
-        inheritable = []
-        if root in _ON_PRETRAINING_DATA or usual.get(DATASET) == "imagenet":
-            inheritable.append(DATASET)
-        if isinstance(usual.get(IMAGE_SIZE), int):
+        stated = overlay(files.values())
+        inheritable = [] if DATASET in stated else [DATASET]
+        size = files[root].get(IMAGE_SIZE)
+        if size and isinstance(size.value, int) and size is stated[IMAGE_SIZE]:
             inheritable.append(IMAGE_SIZE)
-        later = overlay(files[file] for file in files if file != root)
-        return [name for name in inheritable if name not in later]
+        return inheritable
 
     def _stack(
         self,
@@ -296,6 +292,8 @@ def _explain_pretraining_lack(cell: DeclaredCell, name: str, value: Any, setting
     if section == f"{VIEWS}.second" and settings.get("objective.name") == "supervised":
         is_equal = value == settings.get(f"{VIEWS}.first.{last}")
         return "" if is_equal else f"must equal {VIEWS}.first.{last}: supervised training uses one view"
+    if (name, value) == ("objective.tau_schedule", "cosine") and settings.get("objective.tau_base") == 0:
+        return "a tau of 0 stays 0; for a rising tau, start at a small value such as 1e-6"
     return _explain_method_lack(cell, name, value)
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.experiment.definition import (
+    DATASET_KEYS,
     DEFAULT_RECIPE,
     NO_EVALUATION,
     CellEntry,
@@ -23,7 +24,7 @@ from harness.config.experiment.definition import (
 )
 from harness.config.find_files import USUAL_EVALUATIONS, is_file_name, short_name
 from harness.config.place import Place
-from harness.config.settings.layers import Assignment, Layer
+from harness.config.settings.layers import DATASET, Assignment, Layer
 from harness.config.settings.method_settings import read_method_settings
 from harness.config.settings.names import EVALUATION_PREFIX, VIEWS
 from harness.config.settings.profile import replace_bfloat16
@@ -38,7 +39,6 @@ BEST_CELL = "best"  # alias for the cell with the best validation score
 # cell ids appear unescaped in file names, LaTeX macros, MLflow tags and addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[\w.+-]+")
 MAX_CELLS = 10_000  # a larger sweep is almost certainly a typo
-_EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
 
 
 Combination = dict[str, Any]  # a value for each varied setting
@@ -360,18 +360,17 @@ def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: M
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
-    """Apply the experiment's `set` and datasets to a cell. `data` does not replace a cell's evaluation dataset."""
+    """Apply the experiment's `set` to a cell, and the datasets, which are other spellings of two settings."""
     overrides = {}
-    if experiment.data:
-        if "data.dataset" in (*experiment.set, *experiment.varied):
-            raise experiment.error("data", "data.dataset is also set; name the dataset once")
-        overrides["data.dataset"] = Assignment(experiment.data, experiment.place("data"))
-    if experiment.evaluate_on:
-        overrides[_EVALUATION_DATASET] = Assignment(experiment.evaluate_on, experiment.place("evaluate_on"))
-    elif experiment.data and _EVALUATION_DATASET not in cell.changes:
-        overrides[_EVALUATION_DATASET] = overrides["data.dataset"]
     for name, value in replace_bfloat16(experiment.set, experiment.precision).items():
         overrides[name] = Assignment(value, experiment.place(f"set.{name}"))
+    for key, name in DATASET_KEYS.items():
+        if dataset := getattr(experiment, key):
+            if name in (*experiment.set, *experiment.varied):
+                raise experiment.error(key, f"{name} is also set; name the dataset once")
+            overrides[name] = Assignment(dataset, experiment.place(key))
+    if experiment.only_evaluates and DATASET in overrides:  # it can only mean the evaluation's dataset
+        overrides.setdefault(EVALUATION_PREFIX + DATASET, overrides[DATASET])
     if VIEWS in overrides:
         cell = replace(cell, preset=None)
     return _apply_overrides(cell, overrides)
@@ -382,7 +381,7 @@ def _apply_overrides(cell: DeclaredCell, overrides: Layer) -> DeclaredCell:
     fitting = {}
     for name, assignment in overrides.items():
         # an imported encoder is not trained on the dataset, but it is evaluated on it
-        if name == "data.dataset" or not _explain_lack(cell, name):
+        if name == DATASET or not _explain_lack(cell, name):
             fitting[name] = assignment._replace(is_literal=True)
     return replace(cell, overrides=cell.overrides | fitting)
 

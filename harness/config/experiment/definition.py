@@ -31,7 +31,8 @@ CUSTOM_DATA_EVALUATION = "logistic_probe"
 DEFAULT_EVALUATION = "linear_imagenet"
 DEFAULT_RECIPE = USUAL_RECIPES["byol"]
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
-IMAGE_KEYS = ("data", "evaluate_on")  # the keys that name datasets or folders of images
+# the keys that name datasets or folders of images, and the setting that each of them sets
+DATASET_KEYS = {"data": "data.dataset", "evaluate_on": "evaluate.data.dataset"}
 FINAL_SUFFIX = ".best"  # ends the name of the table with each method's best configuration in a search or sweep
 MAX_SEEDS = 1000  # more is almost certainly a typo
 
@@ -89,7 +90,7 @@ class Experiment:
         cells: rows with individual settings. The values are at the paper's scale, and profiles scale them down.
         methods: `byol`, `simclr`, recipes, or Python files of custom methods, which change `recipe`.
         encoders: trained encoders, which are only evaluated.
-        data, evaluate_on: a dataset for training and evaluation, and one for the evaluation only.
+        data, evaluate_on: the settings `dataset` and `evaluate.dataset`, which may be folders of images here.
         grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
         paired: lists or ranges of equal length, which are zipped rather than crossed.
         row_combinations: additional combinations for individual rows, by row id. They are appended to `paired`.
@@ -158,6 +159,14 @@ class Experiment:
     @property
     def evaluations(self) -> tuple[str, ...]:
         return (self.evaluate,) if isinstance(self.evaluate, str) else self.evaluate
+
+    @property
+    def named_dataset(self) -> str:
+        """Return the dataset that the experiment names for its evaluations, or else for pretraining; "" if none."""
+        for key, setting in reversed(DATASET_KEYS.items()):
+            if dataset := getattr(self, key) or self.set.get(setting):
+                return str(dataset)
+        return ""
 
     @property
     def varied(self) -> tuple[str, ...]:

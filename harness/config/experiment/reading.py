@@ -13,9 +13,9 @@ from harness.config.experiment.checks import check_experiment
 from harness.config.experiment.copies import hash_experiment
 from harness.config.experiment.definition import (
     CUSTOM_DATA_EVALUATION,
+    DATASET_KEYS,
     DEFAULT_RECIPE,
     ENCODER_KEYS,
-    IMAGE_KEYS,
     NO_EVALUATION,
     CellEntry,
     Experiment,
@@ -65,9 +65,7 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
             )
             overrides += [*entry.set.items(), *entry.grid.items()]
         named = [*experiment.evaluations, *(entry.evaluation for entry in entries if entry.evaluation)]
-        if (
-            experiment.data or experiment.evaluate_on or experiment.only_evaluates
-        ) and "evaluate" not in experiment.origin.places:
+        if (experiment.named_dataset or experiment.only_evaluates) and "evaluate" not in experiment.origin.places:
             named.append(CUSTOM_DATA_EVALUATION)
         evaluations |= {name: experiment.where("evaluate") for name in named if name != NO_EVALUATION}
         overrides += [*experiment.set.items(), *experiment.grid.items(), *experiment.paired.items()]
@@ -97,7 +95,7 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
 
     is_saved = path.parent.parent == experiments_folder()
     if not is_saved:  # a saved experiment already refers to encoders and datasets by name
-        data = map_values(data, (*ENCODER_KEYS, *IMAGE_KEYS), partial(locate_input, document))
+        data = map_values(data, (*ENCODER_KEYS, *DATASET_KEYS), partial(locate_input, document))
     experiment = merge_keys(replace(base, name=""), data, resolver.places)
     experiment = experiment.with_origin(words=base.origin.words | resolver.words)
     check_experiment(experiment)
@@ -117,7 +115,7 @@ def locate_input(document: YamlDocument, key: str, word: str) -> str:
         return word
     full_keys = [name for name in document.lines if name.endswith(key)]
     where = document.where(full_keys[0] if full_keys else "")
-    if key in IMAGE_KEYS:
+    if key in DATASET_KEYS:
         check_images_word(word, document.path.parent, where)
     else:
         check_encoder_word(word, document.path.parent, where)

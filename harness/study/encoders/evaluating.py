@@ -128,7 +128,7 @@ def refuse_pretraining(study: ResolvedStudy, name: str, *, redoes_changed: bool 
 
 def use_training_data(experiment: Experiment, profile: str) -> Experiment:
     """Evaluate copies of our encoders on the dataset of their runs, unless the user or the evaluation names one."""
-    is_named = experiment.data or experiment.evaluate_on or _EVALUATION_DATASET in (*experiment.set, *experiment.varied)
+    is_named = experiment.named_dataset or _EVALUATION_DATASET in experiment.varied
     if is_named or not experiment.only_evaluates:
         return experiment
     datasets = {}  # by the title of the copy
