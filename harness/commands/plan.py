@@ -11,7 +11,7 @@ from typing import Any
 from harness.commands.arguments import add_json, positive_int
 from harness.commands.grammar import add_study_arguments, has_target, resolve_arguments
 from harness.commands.output import print_json, print_lines, print_table, text_table
-from harness.config.experiment.definition import Experiment, is_final_name
+from harness.config.experiment.definition import Experiment
 from harness.config.experiment.naming import has_default_name
 from harness.config.experiment.writing import format_yaml, to_file_content
 from harness.config.settings.profile import PRECISION_VARIABLE
@@ -23,7 +23,7 @@ from harness.planning.oversized import OversizedCells
 from harness.planning.plan import Plan, PlannedRun, run_title, total_device_hours
 from harness.planning.simulation import kept_disk_bytes
 from harness.study.resolved import ResolvedStudy
-from harness.study.stages import plan_study, summarize_study
+from harness.study.stages import plan_study, require_runs, summarize_study
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -56,9 +56,9 @@ def plan(
     """Print the summary and the cost, a breakdown by table if there are several, and any requested details."""
     study = resolve_arguments(arguments, "command")
     if yaml:
-        print(
-            "---\n".join(format_yaml(_write_as_file(experiment)) for experiment in study.experiments.values()), end=""
-        )
+        require_runs(study, "plan")
+        experiments = [experiment for experiment in study.request.experiments if experiment.has_runs]
+        print("---\n".join(map(_format_file, experiments)), end="")
         return 0
     estimate = plan_study(study, gpus=gpus, gpu=gpu)
     command = ""
@@ -85,14 +85,10 @@ def write_command_for_rest(command_line: str, oversized: OversizedCells) -> str:
     return f"{shlex.join(words)} {oversized.option}"
 
 
-def _write_as_file(experiment: Experiment) -> dict[str, Any]:
-    """Return the content of a file that gives the same runs as an experiment. Only a chosen name is in it."""
-    if experiment.is_packaged:
-        return {"extends": experiment.name}
-    content = to_file_content(experiment)
-    if is_final_name(experiment.name) or has_default_name(experiment):
-        del content["name"]
-    return content
+def _format_file(experiment: Experiment) -> str:
+    """Return an experiment's file. It has no folder, so it also states a name that the user has chosen."""
+    name = {} if experiment.is_packaged or has_default_name(experiment) else {"name": experiment.name}
+    return format_yaml(name | to_file_content(experiment))
 
 
 def print_plan(

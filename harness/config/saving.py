@@ -9,13 +9,15 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
+from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.copies import (
     WRITE_REMEDY,
-    FileCopies,
     Original,
+    copy_experiment,
     describe_runs,
     hash_experiment,
     hash_file,
@@ -24,8 +26,7 @@ from harness.config.experiment.copies import (
 from harness.config.experiment.definition import Experiment, name_owner
 from harness.config.experiment.file_keys import list_keys
 from harness.config.experiment.naming import choose_default_name
-from harness.config.experiment.reading import DATASETS_FILE, find_saved_file, read_saved, saved_names
-from harness.config.experiment.writing import format_yaml, to_file_content
+from harness.config.experiment.reading import DATASETS_FILE, find_saved_file, read_folder, read_saved, saved_names
 from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.settings.layers import flatten_mapping
 from harness.config.site_settings import experiments_folder
@@ -33,7 +34,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import shared_path_exists, write_user_file
 from harness.core.lease import hold_lease
 from harness.core.paths import display_path
-from harness.core.text import print_notice
+from harness.core.text import join_words, print_notice
 from harness.specs.datasets import dataset_facts
 
 _COPY = re.compile(r"files/([0-9a-f]{6})[0-9a-f]{10}/([^\"]+)")
@@ -111,12 +112,15 @@ def list_own_texts(experiment: Experiment) -> list[str]:
 
 def save_experiment(experiment: Experiment, table_spec: TableSpec, *, replaces: bool = False) -> str:
     """Save an experiment unless it is saved already. Return the new name of the experiment that it replaces, if any."""
-    copies = FileCopies(experiment.origin.imports)
-    content = copies.add_files(to_file_content(experiment))
+    copies = copy_experiment(experiment)
     if hash_experiment(experiment) != experiment.origin.digest:
         raise ConfigError(f"a file of {experiment.name} was edited after the command had begun", "repeat the command")
-    for key in ("name", "snapshot_every"):
-        content.pop(key, None)
+    if not read_same_runs(experiment):
+        with TemporaryDirectory() as temporary:
+            draft = Path(temporary) / experiment.name
+            copies.write(draft)
+            written = read_folder(draft)
+            require_same_runs(table_spec, expand_experiment(written, written.profile or table_spec.profile))
     copies.originals |= _list_own_files(experiment)
     names = sorted({spec.data.dataset for spec in table_spec.runs().values()})
     datasets = {name: asdict(dataset_facts(name)) for name in names if dataset_facts(name).is_custom}
@@ -127,13 +131,24 @@ def save_experiment(experiment: Experiment, table_spec: TableSpec, *, replaces: 
             refuse_taken_name(experiment)
         former = _move_to_default_name(experiment.name) if takes_name(experiment) else ""
         is_new = not find_saved_file(experiment.name)
-        if is_new or replaces:  # an edit to the display of the user's file is then no longer a change
-            copies.write(folder)
         if is_new and datasets:  # so that the results can be found after the images are gone
             write_user_file(folder / DATASETS_FILE, json.dumps(datasets, indent=1).encode(), WRITE_REMEDY)
-        if is_new or (replaces and not is_saved(experiment)):
-            write_user_file(folder / EXPERIMENT_FILE, format_yaml(content).encode(), WRITE_REMEDY)
+        if is_saved(experiment):  # the user may have added comments
+            del copies.contents[EXPERIMENT_FILE]
+        if is_new or replaces:  # an edit to the display of the user's file is then no longer a change
+            copies.write(folder)
     return former
+
+
+def require_same_runs(stated: TableSpec, written: TableSpec) -> None:
+    """Raise ConfigError unless an experiment that was read back from its file has the runs that the command shows."""
+    keys, read_back = (
+        {cell.id: [cell_seed.keys for cell_seed in cell.seeds] for cell in table_spec.all_cells}
+        for table_spec in (stated, written)
+    )
+    if differing := [cell_id for cell_id in keys | read_back if keys.get(cell_id) != read_back.get(cell_id)]:
+        problem = f"{stated.name} cannot be saved, because its file would give other runs for {join_words(differing)}"
+        raise ConfigError(problem, "please report this bug; meanwhile, check and run the file of `plan --yaml`")
 
 
 def _move_to_default_name(name: str) -> str:
@@ -178,9 +193,7 @@ def has_edited_file(experiment: Experiment) -> bool:
 
 
 def _list_originals(experiment: Experiment) -> dict[str, Original]:
-    copies = FileCopies()
-    copies.add_files(to_file_content(experiment))
-    return copies.originals | _list_own_files(experiment)
+    return copy_experiment(experiment).originals | _list_own_files(experiment)
 
 
 def warn_of_changed_files(experiment: Experiment) -> None:

@@ -77,9 +77,9 @@ def refuse_busy_name(site: Site, name: str) -> None:
     if is_in_use(site.home, name):
         raise ConfigError(f"another command is running {name}", "wait until it has ended, or stop it")
     for folder in list_queued_jobs(site.home):
-        names = []
+        names: tuple[str, ...] = ()
         with suppress(ConfigError):  # a damaged job cannot start
-            names = [experiment.name for experiment in read_job(folder).request.experiments]
+            names = read_job(folder).names
         if name in names:
             problem = f"the job in {display_path(folder)} runs {name}, and may still be queued"
             raise ConfigError(problem, "cancel it or wait for it; if it has ended, delete that folder")

@@ -42,6 +42,7 @@ class Request:
         drawn: the ids of the experiments that figures plot in place of the papers' tables.
         findings: whether the table of the papers' findings is requested.
         everything: whether the target is `all`, which also writes the findings and an HTML page.
+        states_seeds: whether the command has chosen the number of seeds.
 
     """
 
@@ -51,6 +52,7 @@ class Request:
     drawn: tuple[str, ...] = ()
     findings: bool = False
     everything: bool = False
+    states_seeds: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -96,7 +98,7 @@ class ResolvedStudy:
         seeds = {
             pluralize(len(experiment.seeds), "seed").replace(" ", "")
             for experiment in papers
-            if experiment.states_seeds
+            if self.request.states_seeds
         }
         precisions = {experiment.precision for experiment in papers} - {DEFAULT_PRECISION}
         source = [f"from-{self.source.name}"] if self.source else []
@@ -305,11 +307,11 @@ def resolve_findings(resolved: ResolvedStudy, results: Results) -> ResolvedStudy
     tables = [resolved.experiments[name] for name in list_finding_cells()] if resolved.request.findings else []
     longer = [
         experiment
-        if experiment.states_seeds
+        if resolved.request.states_seeds
         else experiment.with_seed_count(max(len(experiment.seeds), FINDINGS_SEEDS))
         for experiment in tables
     ]
-    request = Request(experiments=tuple(longer), tables=(), findings=resolved.request.findings)
+    request = replace(resolved.request, experiments=tuple(longer), tables=(), figures=(), drawn=(), everything=False)
     findings = expand_request(request, resolved.profile)
     table_specs = []
     for table, table_spec in zip(tables, findings.table_specs, strict=True):

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.config.experiment.built_in import read_table, table_ids
+from harness.config.experiment.built_in import read_papers_table
 from harness.config.experiment.definition import Experiment, is_final_name, is_method_file, name_owner
 from harness.config.experiment.flags import Reference
 from harness.config.experiment.naming import complete_name
@@ -224,13 +224,6 @@ def _is_recipe_file(path: str) -> bool:
         experiment_keys = "an experiment has `recipe`, `methods`, `encoders`, `cells` or `extends`"
         raise root.error("", f"is neither a recipe nor an experiment; {recipe}; {experiment_keys}")
     return False
-
-
-def read_papers_table(table_id: str) -> Experiment:
-    """Return a table of the papers. Tables of settings or dataset sizes have no runs."""
-    if table_id in table_ids():
-        return read_table(table_id)
-    return Experiment(name=f"table{table_id}", table=table_id).with_origin(kind="built-in")
 
 
 def _match_ids(word: str, noun: str, ids: Sequence[str], custom_names: Sequence[str]) -> list[str]:

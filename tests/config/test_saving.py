@@ -132,6 +132,6 @@ def test_a_method_that_is_edited_during_planning_is_not_saved_for_other_runs(mon
 def test_a_copied_and_edited_folder_is_another_experiment() -> None:
     declare([*SWEEP, "--name", "mine"])
     shutil.copytree(saved_file("mine").parent, saved_file("copy").parent)
-    saved_file("copy").write_text(f"{saved_file('mine').read_text()}evaluate: knn\n")
+    saved_file("copy").write_text(saved_file("mine").read_text().replace("linear_imagenet", "knn"))
     assert Study("copy").experiments[0].name == "copy"
     assert run_keys("copy") != run_keys("mine")

@@ -30,12 +30,19 @@ def read_table(table_id: str, where: str | None = None) -> Experiment:
     return experiment.with_origin(kind="built-in", new_options=())
 
 
+def read_papers_table(table_id: str) -> Experiment:
+    """Return a table of the papers. Tables of settings or dataset sizes have no runs."""
+    if table_id in table_ids():
+        return read_table(table_id)
+    return Experiment(name=f"table{table_id}", table=table_id).with_origin(kind="built-in")
+
+
 def find_base(experiment: Experiment) -> Experiment | None:
     """Return the built-in table whose cells, recipe and evaluation an experiment keeps, or None."""
     if not experiment.table:
         return None
     if experiment.is_packaged:
-        return experiment
+        return read_papers_table(experiment.table)
     base = read_table(experiment.table, experiment.where("table"))
     has_its_cells = experiment.cells[: len(base.cells)] == base.cells
     if has_its_cells and experiment.recipe == base.recipe and experiment.evaluations == base.evaluations:

@@ -19,11 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.experiment.definition import Experiment
-from harness.config.experiment.display import Display
-from harness.config.experiment.file_keys import map_keys
 from harness.config.experiment.origin import Imports
-from harness.config.experiment.writing import format_yaml, to_file_content
-from harness.config.find_files import follow_project, locate_files, map_files, read_user_file
+from harness.config.experiment.writing import format_yaml, list_changed_keys, to_file_content
+from harness.config.find_files import EXPERIMENT_FILE, follow_project, locate_files, map_files, read_user_file
 from harness.config.settings.recipes import map_encoders
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
@@ -34,7 +32,6 @@ from harness.core.paths import display_path, output_root
 ORIGINALS_FILE = "originals.json"
 _TO_EXPERIMENT_FOLDER = "../../"  # from the folder of a copy
 WRITE_REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
-KEYS_WITHOUT_RUNS = ("name", "snapshot_every", *vars(Display()))  # the keys of a file that change none of its runs
 
 
 @dataclass(frozen=True)
@@ -111,23 +108,26 @@ class FileCopies:
         return path
 
     def write(self, folder: Path) -> None:
-        for name, content in self.contents.items():
-            write_user_file(folder / name, content, WRITE_REMEDY)
         originals = _OriginalsFile(str(output_root()), self.originals)
         write_user_file(folder / ORIGINALS_FILE, json.dumps(asdict(originals), indent=1).encode(), WRITE_REMEDY)
+        for name, content in self.contents.items():
+            write_user_file(folder / name, content, WRITE_REMEDY)
 
-    def refer_to_copies(self, experiment: Experiment, folder: Path) -> Experiment:
-        """Return an experiment that refers to the copies in `folder`, and no longer depends on the originals."""
-        self.imports = self.imports | experiment.origin.imports
-        return map_keys(experiment, lambda keys: self.add_files(keys, f"{folder}/")).with_origin(files=(), imports={})
+
+def copy_experiment(experiment: Experiment) -> FileCopies:
+    """Return the files of an experiment's folder. experiment.yaml comes last, so a folder that has it is complete."""
+    copies = FileCopies(experiment.origin.imports)
+    content = copies.add_files(to_file_content(experiment))
+    copies.contents[EXPERIMENT_FILE] = format_yaml(content).encode()
+    return copies
 
 
 def describe_runs(experiment: Experiment) -> dict[str, Any]:
     """Return the keys that determine an experiment's runs. Each file is given by the path of its copy."""
-    content = to_file_content(experiment)
+    content = list_changed_keys(experiment)
     if experiment.origin.kind != "exported":  # an export has these paths already, but lacks the Python files to hash
         content = FileCopies(experiment.origin.imports).add_files(content)
-    return {key: content[key] for key in sorted(content) if key not in KEYS_WITHOUT_RUNS}
+    return {key: content[key] for key in sorted(content) if key not in vars(experiment.display)}
 
 
 def hash_experiment(experiment: Experiment) -> str:

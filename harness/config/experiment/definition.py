@@ -143,11 +143,6 @@ class Experiment:
         return self.name == f"table{self.table}"
 
     @property
-    def states_seeds(self) -> bool:
-        """Return whether the command has chosen the number of seeds."""
-        return self.origin.is_option("seeds")
-
-    @property
     def has_runs(self) -> bool:
         return bool(self.recipe or self.cells or self.methods or self.encoders)
 

@@ -72,7 +72,7 @@ def describe_scope(experiments: Iterable[Experiment]) -> Scope:
     return Scope(recipes, evaluations, overrides)
 
 
-def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
+def read_experiment(path: Path, extending: Collection[Path] = (), *, is_saved: bool = False) -> Experiment:
     """Read the file of an experiment. `extending` is the chain of files that extend it, used to detect cycles."""
     document = read_experiment_file("tables", str(path))
     data = dict(document.data)
@@ -93,7 +93,7 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     resolver = NameResolver(describe_scope([merge_keys(base, data, places)]), places)
     data = resolver.resolve_experiment(data, base.varied)
 
-    is_saved = path.parent.parent == experiments_folder()
+    is_saved = is_saved or path.parent.parent == experiments_folder()
     if not is_saved:  # a saved experiment already refers to encoders and datasets by name
         data = map_values(data, (*ENCODER_KEYS, *DATASET_KEYS), partial(locate_input, document))
     experiment = merge_keys(replace(base, name=""), data, resolver.places)
@@ -145,16 +145,22 @@ def find_saved_file(name: str) -> Path | None:
 
 
 def read_saved(name: str) -> Experiment | None:
-    """Return the experiment saved under a name, or None. Its folder gives it the name."""
+    """Return the experiment saved under a name, or None."""
     if not (NAME_PATTERN.fullmatch(name) and (file := find_saved_file(name))):
         return None
     remember_datasets(read_saved_datasets(name))
     try:
-        experiment = _mark_as_saved(replace(read_experiment(file), name=name), "saved")
-        return experiment.with_origin(words={}, digest=hash_experiment(experiment))
+        return read_folder(file.parent)
     except ConfigError as error:
         remedy = f"correct that file, or repeat the command that created {name} with --replace"
         raise ConfigError(str(error), remedy) from None
+
+
+def read_folder(folder: Path) -> Experiment:
+    """Return the experiment whose files have been written to a folder, which gives it the name."""
+    experiment = read_experiment(folder / EXPERIMENT_FILE, is_saved=True)
+    experiment = _mark_as_saved(replace(experiment, name=folder.name), "saved")
+    return experiment.with_origin(words={}, digest=hash_experiment(experiment))
 
 
 def read_exported(folder: Path) -> Experiment:

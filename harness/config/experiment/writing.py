@@ -1,4 +1,4 @@
-"""Turn an experiment into the content of its YAML file."""
+"""Turn an experiment into its one written form, which is saved, printed by `plan --yaml`, exported and run by jobs."""
 
 import json
 from collections.abc import Mapping
@@ -17,18 +17,33 @@ from harness.config.experiment.overridden_cells import OVERRIDES_CELLS, describe
 
 
 def to_file_content(experiment: Experiment) -> dict[str, Any]:
-    """Return the content of the experiment's file, without defaults and without the values of a table that it extends.
+    """Return the content of the experiment's file, which keeps the order of rows and of swept settings.
 
-    >>> to_file_content(Experiment(methods=("byol",), grid={"schedule.epochs": [5, 10]}))
-    {'methods': ['byol'], 'grid': {'schedule.epochs': [5, 10]}}
+    It states the seeds and the evaluation even if they are the usual ones, because a reader of the file would choose
+    them by the profile and the dataset. The name comes from the file's folder.
+
+    >>> to_file_content(Experiment(name="mine", profile="laptop", methods=("byol",)))
+    {'profile': 'laptop', 'methods': ['byol'], 'seeds': [0], 'evaluate': 'linear_imagenet'}
+    """
+    content = list_changed_keys(experiment)
+    content["seeds"] = list(experiment.seeds)
+    if "extends" not in content:
+        content.setdefault("evaluate", experiment.evaluate)
+    return content
+
+
+def list_changed_keys(experiment: Experiment) -> dict[str, Any]:
+    """Return the keys of the experiment's file, without defaults and without the values of a table that it extends.
+
     >>> from harness.config.experiment.built_in import read_table
-    >>> to_file_content(replace(read_table("5b"), name="short", set={"schedule.epochs": 5}))
-    {'extends': 'table5b', 'name': 'short', 'set': {'schedule.epochs': 5}, 'seeds': [0, 1, 2]}
+    >>> list_changed_keys(replace(read_table("5b"), name="short", set={"schedule.epochs": 5}))
+    {'extends': 'table5b', 'set': {'schedule.epochs': 5}, 'seeds': [0, 1, 2]}
     """
     table = find_base(experiment)  # the paper's table with whose cells the experiment's cells begin, if any
     base = table or Experiment()
     content: dict[str, Any] = {"extends": table.name} if table else {}
-    content |= _omit_unchanged(list_keys(replace(experiment, cells=base.cells)), list_keys(base))
+    written = replace(experiment, name=base.name, snapshot_every=None, cells=base.cells)
+    content |= _omit_unchanged(list_keys(written), list_keys(base))
     if table:  # without this key, a small profile would run fewer seeds of the table
         content["seeds"] = experiment.seeds
 

@@ -52,16 +52,14 @@ def translate_evaluation(
     names_seeds = options.get("seeds") is not None or options.get("first_seed") is not None
     target = replace(experiment, name="", seeds=experiment.seeds if names_seeds else _list_finished_seeds(experiment))
     target = target.with_display(caption="")  # it describes the former evaluation
+    images = options.get("evaluate_on") or options.get("data")  # `data` would also change the pretraining
     if target.evaluate == NO_EVALUATION:
-        target = _use_default_evaluation(target)
+        target = choose_probe(_forget_evaluation(target))
+    elif target.evaluate == DEFAULT_EVALUATION and images:  # the default for these images may be another
+        target = _forget_evaluation(target)
     if evaluate := parse_options({"evaluate": options.get("evaluate")}).keys.get("evaluate"):
         target = _drop_unfit_settings(target, [str(name) for name in as_list(evaluate) if name != NO_EVALUATION])
-    # `data` would also change the pretraining
-    return [target], options | {
-        "encoder": None,
-        "data": None,
-        "evaluate_on": options.get("evaluate_on") or options.get("data"),
-    }
+    return [target], options | {"encoder": None, "data": None, "evaluate_on": images}
 
 
 def _find_lone_experiment(encoders: Sequence[Any]) -> Experiment | None:
@@ -103,9 +101,9 @@ def _drop_unfit_settings(experiment: Experiment, evaluations: Sequence[str]) -> 
     return replace(experiment, set={name: value for name, value in experiment.set.items() if name not in unfit})
 
 
-def _use_default_evaluation(experiment: Experiment) -> Experiment:
+def _forget_evaluation(experiment: Experiment) -> Experiment:
     places = {key: place for key, place in experiment.origin.places.items() if key != "evaluate"}
-    return choose_probe(replace(experiment, evaluate=DEFAULT_EVALUATION).with_origin(places=places))
+    return replace(experiment, evaluate=DEFAULT_EVALUATION).with_origin(places=places)
 
 
 def refuse_pretraining(study: ResolvedStudy, name: str, *, redoes_changed: bool = False) -> None:

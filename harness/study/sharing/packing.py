@@ -56,7 +56,7 @@ def _pack_definition(experiment: Experiment) -> str:
         copies.imports[str(recipe.path)] = {name: describe(key, name) for key, name in encoders.items()}
     content = map_values(copies.add_files(to_file_content(experiment)), ENCODER_KEYS, describe)
 
-    files = {EXPERIMENT_FILE: format_yaml(content).encode().decode(ANY_BYTES)}
+    files = {EXPERIMENT_FILE: format_yaml({"name": experiment.name} | content).encode().decode(ANY_BYTES)}
     for path, copy in copies.contents.items():
         if path.endswith(".py"):
             files |= _describe_code(experiments_folder() / experiment.name, path)
