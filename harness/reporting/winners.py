@@ -24,7 +24,11 @@ def require_validation_scores(
         if config is None or cell.validation_metric:
             continue
         problem = f"{shown_name(cell.test_metric)} has no validation score to choose {choice}"
-        if config.has_validation:
+        if config.has_validation and cell.seeds[0].has_seen_validation_labels:
+            problem += f", because {cell.labels.row} is pretrained on the validation labels"
+            folds = " and evaluate with --set evaluate.cross_validate_below=0" if config.cross_validates else ""
+            remedy = f"pretrain with --set data.split=train{folds}, or {remedy}"
+        elif config.has_validation:
             problem += f", because it trains on {cell.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"
         raise table_spec.experiment.error(key, f"{problem}; {remedy}")

@@ -327,6 +327,7 @@ class EvaluationConfig:
     """The content of a file in experiments/evaluations: an evaluation, or several of which the best is selected."""
 
     evaluation: str  # the prefix of its metric names
+    data: EvaluationData
     title: ClassVar[str]  # in captions
     heading: ClassVar[str] = ""  # the column heading in tables with several evaluations; defaults to the file name
     metrics: ClassVar[tuple[Metric, ...]]
@@ -339,6 +340,11 @@ class EvaluationConfig:
     def main_score(self) -> str:
         """Return the name of the metric that a sweep shows."""
         return self.metrics[0].name
+
+    @property
+    def cross_validates(self) -> bool:
+        """Return whether the validation score comes from the training images too."""
+        return False
 
     @property
     def note(self) -> str:

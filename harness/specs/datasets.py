@@ -175,6 +175,26 @@ def dataset_facts(name: str, folder: Path | None = None) -> DatasetFacts:
     raise DataError(f"unknown dataset '{name}'", remedy)
 
 
+def share_images(name: str, split: str, other_name: str, other_split: str) -> bool:
+    """Return whether the training or validation splits of two datasets are known to overlap.
+
+    >>> [share_images("pets", split, "pets-500px", "valid") for split in ("train", "train+valid")]
+    [False, True]
+    """
+    images = {_name_images(name), _name_images(other_name)}
+    if len(images) == 1:
+        return not set(split.split("+")).isdisjoint(other_split.split("+"))
+    return images <= {"imagenet", "imagenet100", "imagenette"}  # each has its own validation split
+
+
+def _name_images(name: str) -> str:
+    """Return a name that is equal for datasets with the same images and splits, at any size."""
+    facts = find_dataset(name)
+    if facts and facts.is_custom:
+        return facts.split_id
+    return original_name(name).removesuffix("-small")
+
+
 def find_prepared_datasets(folder: Path) -> list[str]:
     """Look up all datasets in the folder of prepared datasets, and return their names."""
     names = sorted(manifest.parent.name for manifest in folder.glob(f"*/{MANIFEST}"))

@@ -214,6 +214,10 @@ class ObjectiveSpec:
         return self.method is not None and self.method.labels
 
     @property
+    def uses_labels(self) -> bool:
+        return self.name == "supervised" or self.is_custom_with_labels
+
+    @property
     def learns_predictor(self) -> bool:
         return self.predictor and self.predictor_fit == "learned"
 

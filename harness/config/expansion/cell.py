@@ -129,6 +129,7 @@ class CellSeed:
         evaluation_config: the evaluation settings without the encoder's run key; None if there is no evaluation.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
         rivals: in a search that stops early, all trials of this row and seed in their order, including this trial.
+        has_seen_validation_labels: whether the encoder was trained on labels by which the evaluation validates.
 
     """
 
@@ -142,6 +143,7 @@ class CellSeed:
     evaluation_config: EvaluationConfig | None
     candidates: tuple[RunSpec, ...] = ()
     rivals: tuple[Rival, ...] = ()
+    has_seen_validation_labels: bool = False
 
     @property
     def pretraining(self) -> PretrainSpec | None:
@@ -156,9 +158,11 @@ class CellSeed:
 
     @property
     def validation_metric(self) -> str:
-        """Return the main metric on the validation split, or an empty string if there is none."""
+        """Return the main metric on the validation split, or an empty string if that split is not held out."""
         config = self.evaluation_config
-        if config is None or not config.has_validation or self.evaluation.data.trains_on_validation:
+        if config is None or not config.has_validation:
+            return ""
+        if self.has_seen_validation_labels or self.evaluation.data.trains_on_validation:
             return ""
         return validation_name(self.test_metric)
 

@@ -4,9 +4,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from harness.config.expansion.cell import Cell
+from harness.config.expansion.seen_labels import has_seen_labels
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
-from harness.config.experiment.encoders import WEIGHTS, read_description
 from harness.config.experiment.labels import title_dataset, title_settings, value_to_label
 from harness.config.settings.layers import BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX
@@ -73,18 +73,9 @@ def describe_methods(table_spec: TableSpec) -> Iterator[str]:
 
 
 def describe_label_use(table_spec: TableSpec) -> list[str]:
-    """Return a sentence that names the rows whose encoder a custom method has trained with labels, if any."""
+    """Return a sentence that names the rows whose encoder has seen labels, if any."""
     rows = dict.fromkeys(cell.labels.row for cell in table_spec.cells if has_seen_labels(cell))
     return [escape_controls(f"Pretrained with labels: {join_words(rows)}.")] if rows else []
-
-
-def has_seen_labels(cell: Cell) -> bool:
-    """Return whether a custom method has trained a cell's encoder, or its initial weights, with labels."""
-    start = cell.effects.requested.get(WEIGHTS)
-    imported = cell.declared.imported or (start and start.value)
-    if imported and "labels" in read_description(str(imported)).source:
-        return True
-    return cell.pretraining is not None and cell.pretraining.objective.is_custom_with_labels
 
 
 def _describe_probe(cells: Sequence[Cell]) -> str:

@@ -6,7 +6,7 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from harness.config.expansion.descriptions import has_seen_labels
+from harness.config.expansion.seen_labels import has_seen_labels
 from harness.config.experiment.cells import is_before_training
 from harness.core.text import escape_controls
 from harness.reporting.frame import MARK_COLUMNS, name_columns
