@@ -19,6 +19,8 @@ class RunRemarks:
 
     Attributes:
         caveats: the caveats that the runs have recorded.
+        leaks: how many test images were in the pretraining data, as the runs have recorded it.
+        is_tuned_on_seen_labels: whether the evaluation chose among candidates by labels that the encoder has seen.
         edge_choices: the chosen evaluation hyperparameters, if they are the smallest or largest tried.
         changed_seeds, changed_files: the seeds that were computed by code that has changed since, and its files.
         accepted_changes: for each change of code that the user has accepted, its description and a seed that used it.
@@ -28,6 +30,8 @@ class RunRemarks:
     """
 
     caveats: list[str] = field(default_factory=list)
+    leaks: list[str] = field(default_factory=list)
+    is_tuned_on_seen_labels: bool = False
     edge_choices: list[str] = field(default_factory=list)
     changed_seeds: list[int] = field(default_factory=list)
     changed_files: list[str] = field(default_factory=list)
@@ -46,8 +50,11 @@ def collect_remarks(cell: Cell, results: Results) -> RunRemarks:
             remarks.accepted_changes += [(describe_acceptance(change), cell_seed.seed) for change in record.accepted]
             if record.key in (cell_seed.encoder_key, cell_seed.evaluation_key):
                 remarks.caveats += record.caveats + record.leaks
+                remarks.leaks += record.leaks
             if record.key == cell_seed.evaluation_key and record.flags.get(GRID_EDGE_FLAG) and record.selection:
                 remarks.edge_choices.append(str(record.selection.get("chosen")))
+            if cell_seed.has_seen_validation_labels and len(record.selection.get("candidates", ())) > 1:
+                remarks.is_tuned_on_seen_labels = True
             if record.state == "done":
                 remarks.packages += record.packages.split()
         if changed_files:

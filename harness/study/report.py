@@ -7,6 +7,7 @@ from pathlib import Path
 from harness.config.experiment.definition import name_owner
 from harness.config.saving import experiment_folder, is_saved
 from harness.core.paths import display_path, output_folder
+from harness.reporting.formats.notes import TEST_LEAK
 from harness.reporting.table import Table
 from harness.study.resolved import ResolvedStudy
 
@@ -26,7 +27,7 @@ class Report:
         return "\n".join(self.lines)
 
     def add_warnings(self, warnings: Sequence[str]) -> None:
-        self.lines += warnings
+        self.lines += [line for line in warnings if TEST_LEAK not in line]  # `warn_of_leaks` has printed these
         self.warnings += warnings
 
     def add_files(self, what: str, paths: Sequence[Path]) -> None:

@@ -27,6 +27,8 @@ GRID_SETTINGS = {  # the setting that lists the values of each hyperparameter in
     "neighbours": "evaluate.neighbours",
 }
 CHANGED_CODE = "Computed by code that has changed since"
+TEST_LEAK = "The test scores may be too high"
+VALIDATION_LEAK = "The evaluation's hyperparameters were selected on images whose labels the encoder has seen"
 EXTEND_RANGE = "Consider extending the range."
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper reports no output std, so collapse is inferred from accuracy
 MOST_WARNED_ROWS = 3
@@ -112,6 +114,8 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
     measured = {number.cell_id for number in numbers if number.values}
     replaced = [cell.id for cell in cells if cell.id in measured and table.find_hidden_replacements(cell)]
     names_by_problem["Settings differ from the paper's (see the notes)"] = name_cells(replaced)
+    for leak, cell_ids in _find_leaks(cells).items():
+        names_by_problem[leak] = name_cells(cell_ids)
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
     warnings += table.winner_warnings
@@ -123,6 +127,17 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
         if names:
             warnings.append(f"{problem}: {'; '.join(names)}. {advice.get(problem, '')}".rstrip())
     return warnings
+
+
+def _find_leaks(cells: Sequence[TableCell]) -> dict[str, list[str]]:
+    """Return the ids of the cells that each leak of test images or validation labels affects."""
+    cells_by_leak = defaultdict[str, list[str]](list)
+    for cell in cells:
+        for leak in dict.fromkeys(cell.remarks.leaks):
+            cells_by_leak[f"{TEST_LEAK}, because {escape_controls(leak)}"].append(cell.id)
+        if cell.remarks.is_tuned_on_seen_labels:
+            cells_by_leak[VALIDATION_LEAK].append(cell.id)
+    return cells_by_leak
 
 
 def _name_edge_choices(table: Table, cells: Sequence[TableCell]) -> list[str]:

@@ -171,6 +171,14 @@ def test_the_warning_about_a_grid_names_the_chosen_value_and_its_setting(
     assert re.findall(r"evaluate\.(\w+)", warning) == [setting]
 
 
+def test_a_leak_of_test_images_is_a_warning(table: Build) -> None:
+    leak = "3 of the 500 test images of digits are also in the pretraining dataset photos"
+    made = change_cells(table(), ["pred_ema_beta1"], remarks=RunRemarks(leaks=[leak, leak]))
+    (warning,) = list_warnings(made)
+    assert leak in warning
+    assert named_cells(made, warning) == {"pred_ema_beta1"}
+
+
 def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table: Build) -> None:
     made = table()
     numbers = dict(made.numbers)
