@@ -193,6 +193,7 @@ class LibraryModel:
         image_size, mean, std: what the model says about its images, unchecked; None if it says nothing.
         notes: remarks for the user about its weights.
         is_untrained: whether a Python file only defines an architecture, and leaves its weights random.
+        is_plain: whether it is a library's own model without dropout, so that its features show all that it computes.
 
     """
 
@@ -205,6 +206,7 @@ class LibraryModel:
     std: Any = None
     notes: tuple[str, ...] = ()
     is_untrained: bool = False
+    is_plain: bool = False
 
 
 def load_model_folder(folder: Path, reference: str) -> LibraryModel:
@@ -276,7 +278,8 @@ def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], re
     definition = json.dumps(settings, sort_keys=True).encode()
     mean = preprocessing.get("mean")
     std = preprocessing.get("std")
-    return LibraryModel("timm", architecture, network, definition, size, mean, std)
+    is_plain = not any("drop" in name and value for name, value in arguments.items())
+    return LibraryModel("timm", architecture, network, definition, size, mean, std, is_plain=is_plain)
 
 
 def complete_timm_settings(
@@ -342,7 +345,7 @@ def _load_transformers_model(
     if preprocessing.get("do_normalize") is False:
         mean, std = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
     definition = json.dumps({"config": settings, "arguments": arguments}, sort_keys=True).encode()
-    return LibraryModel("transformers", model_type, network, definition, size, mean, std)
+    return LibraryModel("transformers", model_type, network, definition, size, mean, std, is_plain=True)
 
 
 def _find_image_size(preprocessing: Mapping[str, Any], config: Any) -> Any:

@@ -217,7 +217,7 @@ def check_resnet(
 
 
 def check_library_model(model: LibraryModel, options: ImportOptions, reference: str) -> CheckedEncoder:
-    """Return a model as an encoder, if it gives one finite vector for each image; a plain ResNet becomes ours."""
+    """Return a model as an encoder, if it gives one finite vector for each image; a library's ResNet becomes ours."""
     if options.simclr:
         raise ConfigError(f"{reference} is not a ResNet that was converted from SimCLR", "leave out --simclr")
     size = options.image_size or model.image_size
@@ -242,7 +242,8 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
     notes = model.notes
     if model.mean is None and not options.mean:
         notes = (*notes, ASSUMED_NORMALISATION)
-    if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
+    conventions = EncoderConventions(mean=mean, std=std)
+    if model.is_plain and (resnet := _as_our_resnet(model.network, conventions, images, features)):
         return replace(resnet, image_size=size, notes=notes)
     state = copy_tensors(encoder.state_dict())
     spec = replace(spec, tensors_sha256=tensors_sha256(state), features=features.shape[1])

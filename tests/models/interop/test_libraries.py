@@ -123,6 +123,24 @@ def test_a_network_that_only_has_the_tensors_of_a_resnet_stays_timms(site: Site,
     assert_same_features(site, import_file(FOLDER)[0], pre_logits(model.eval()), IMAGENET)
 
 
+def test_a_resnet_from_a_python_file_is_never_replaced(site: Site, import_file: Import) -> None:
+    """Check an activation that the features do not show, because the last norm of each block starts at 0."""
+    source = (
+        "import timm, torch\nIMAGE_SIZE = 32\ndef build_encoder():\n"
+        f"    net = timm.create_model('resnet18', num_classes=0, **{TIMM_MODELS['resnet'][1]})\n"
+        "    net.layer1[0].act1 = torch.nn.GELU()\n    return net\n"
+    )
+    key, _ = import_file(write_python_encoder(Path("mine.py"), source))
+    assert any(isinstance(layer, torch.nn.GELU) for layer in build_encoder(site.store, key).modules())
+
+
+def test_a_resnet_of_timm_keeps_its_stochastic_depth(site: Site, import_file: Import) -> None:
+    write_timm_folder(FOLDER, "resnet")
+    change_config(model_args={**TIMM_MODELS["resnet"][1], "drop_path_rate": 0.5})
+    encoder = load_encoder(site.store, import_file(FOLDER)[0])
+    assert max(getattr(layer, "drop_prob", 0) for layer in encoder.modules()) == 0.5
+
+
 def test_a_resnet_keeps_its_own_mean(site: Site, import_file: Import, export_to_file: Callable[..., Path]) -> None:
     """Check that options replace what a model says, are part of its key, and survive an export."""
     model = write_timm_folder(FOLDER, "resnet")
