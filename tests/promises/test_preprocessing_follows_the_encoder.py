@@ -234,8 +234,7 @@ def test_a_pth_file_is_imported_with_the_preprocessing_in_the_json_file_beside_i
     save_encoder(runs.attempt_folder(key) / ENCODER_WEIGHTS, build_encoder(runs, key))
     export_encoder(key, form, Path("tv.pth"), runs, print)
 
-    options = ["--architecture", "test_vit"] if form == "timm" else []
-    assert main(["import", "tv.pth", "--as", "back", *options]) == 0
+    assert main(["import", "tv.pth", "--as", "back"]) == 0
     assert read_description("back").image_size == 160
     imported = read_description("back").spec
     assert (imported.normalisation, imported.style) == ((MEAN, STD), STYLE)
@@ -265,7 +264,9 @@ def save_resnet(path: Path) -> None:
 def save_our_resnet(path: Path) -> None:
     """Write a .pth file with the JSON file that `harness export` adds."""
     save_resnet(path)
-    Path(f"{path}.json").write_text(json.dumps({"inputs": "normalised", **asdict(PAPER_STYLE)}))
+    network = {"encoder": "resnet_tiny", "width": 1, "norm": "batch", "padding": "torch", "image_size": None}
+    inputs = {"inputs": "normalised", "mean": MEAN, "std": STD, **asdict(PAPER_STYLE)}
+    Path(f"{path}.json").write_text(json.dumps(network | inputs))
 
 
 def copy_checkpoint(path: Path) -> None:
@@ -301,9 +302,10 @@ def test_an_import_is_evaluated_with_the_resizing_of_its_training(
 
 
 def test_a_pth_file_is_imported_again_when_its_json_file_arrives() -> None:
-    torch.save(ResNet("resnet_tiny").state_dict(), "tv.pth")
+    save_our_resnet(Path("tv.pth"))
+    aside = Path("tv.pth.json").rename("aside")
     harness.load_encoder("tv.pth")
-    Path("tv.pth.json").write_text(json.dumps({"inputs": "normalised", "mean": MEAN, "std": STD}))
+    aside.rename("tv.pth.json")
     check_normalisation(harness.load_encoder("tv.pth"))
 
 

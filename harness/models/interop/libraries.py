@@ -26,6 +26,7 @@ from harness.core.errors import ConfigError, UserError, classify_custom_error, f
 from harness.core.files import is_file
 from harness.core.from_dict import unknown_name_message
 from harness.models.encoder import Encoder
+from harness.models.interop.export_metadata import ExportMetadata
 from harness.models.interop.hub import (
     CONFIG_FILE,
     PREPROCESSOR_FILE,
@@ -218,7 +219,7 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
         if not file.is_file():
             raise ConfigError(f"{reference} lacks {file.name}, a part of its weights", "download it again")
         if file.suffix == ".safetensors":
-            tensors |= read_safetensors(file)[0]
+            tensors |= read_safetensors(file)
         else:
             tensors |= read_state_dict(file)
     if library == "timm":
@@ -229,20 +230,23 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
         return _load_transformers_model(config, preprocessing, tensors, reference)
 
 
-def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], reference: str) -> LibraryModel:
+def load_exported_model(metadata: ExportMetadata, tensors: dict[str, Tensor], reference: str) -> LibraryModel:
     """Load a model that `harness export` has written with its definition, which is checked like any configuration."""
-    if facts["library"] not in ("timm", "transformers"):
+    if metadata.library == "python":
         problem = f"{reference} is built by the Python code in its metadata, which is never executed"
         raise ConfigError(problem, "pass a Python file whose load_weights reads it")
     with errors_of_network(reference, "export it again"), forbid_fetching():
-        settings = json.loads(facts["definition"])
-        if facts["library"] == "transformers":
-            if find_library(settings["config"], reference) != "transformers":
-                raise ConfigError(f"{reference}: its metadata is not a transformers config", "export it again")
-            return _load_transformers_model(settings["config"], {}, tensors, reference)
-        config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
-        model = load_timm_model(config, tensors, reference)
-    return replace(model, architecture=PLAIN_VIT) if facts.get("encoder") == PLAIN_VIT else model
+        settings = json.loads(metadata.definition)
+        if metadata.library == "timm":
+            config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
+            model = load_timm_model(config, tensors, reference)
+        elif find_library(settings["config"], reference) == "transformers":
+            model = _load_transformers_model(settings["config"], {}, tensors, reference)
+        else:
+            raise ConfigError(f"{reference}: its metadata is not a transformers config", "export it again")
+    if metadata.encoder == PLAIN_VIT:
+        model = replace(model, architecture=PLAIN_VIT)
+    return replace(model, image_size=metadata.image_size, mean=metadata.mean, std=metadata.std, is_plain=False)
 
 
 def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], reference: str) -> LibraryModel:

@@ -13,10 +13,11 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls
-from harness.models.interop.checkpoint_layouts import WHOLE_FILE, find_encoder
+from harness.models.interop.checkpoint_layouts import WHOLE_FILE, Architecture, find_encoder
 from harness.models.interop.deepmind_pickle import read_deepmind_checkpoint
+from harness.models.interop.export_metadata import ExportMetadata, read_export_metadata
 from harness.models.interop.hub import CONFIG_FILE, WEIGHTS_FILES, is_model_folder, list_model_files
-from harness.models.interop.import_options import ImportOptions, files_sha256, metadata_file
+from harness.models.interop.import_options import ImportOptions, files_sha256
 from harness.models.interop.libraries import (
     PLAIN_VIT,
     LibraryModel,
@@ -38,17 +39,16 @@ from harness.models.interop.resnets import (
     EncoderConventions,
     build_imported_encoder,
     match_resnet,
+    take_resnet_tensors,
 )
 from harness.models.interop.torch_files import (
     is_safetensors_file,
+    is_state_dict,
     is_torch_file,
     read_checkpoint,
-    read_exported_facts,
-    read_image_size,
-    read_metadata,
     read_safetensors,
-    read_style,
 )
+from harness.models.norm import Norm
 from harness.models.tensor_files import copy_tensors, tensors_sha256
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
@@ -107,16 +107,12 @@ def _read_checkpoint_encoder(
     file: Path, options: ImportOptions, reference: str
 ) -> tuple[CheckedEncoder, dict[str, str]]:
     """Return the encoder in a file of tensors, and facts about the file."""
-    content, conventions, facts, source = _read_file(file)
-    stated_style = read_style(facts, metadata_file(file) if source["origin"] == "torch" else file)
-    size = DEEPMIND_IMAGE_SIZE if source["origin"] == "haiku" else read_image_size(facts)
-    if source["origin"] == "safetensors" and {"library", "definition"} <= facts.keys():
-        model = load_exported_model(facts, content, reference)
-        model = replace(model, image_size=size, mean=conventions.mean, std=conventions.std)
-        return _with_style(check_library_model(model, options, reference), stated_style or TORCHVISION_STYLE), source
-    exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
+    content, source = _read_file(file)
+    is_deepmind = source["origin"] == "haiku"
+    if not is_deepmind and (metadata := read_export_metadata(file, source["origin"] == "safetensors")):
+        return _with_style(_check_export(content, metadata, options, reference), metadata.style), source
     try:
-        found = find_encoder(content, options.part, options.architecture or exported_padding)
+        found = find_encoder(content, options.part, options.architecture)
     except ConfigError as error:
         in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
         remedy = "pass its folder instead" if in_model_folder else error.remedy
@@ -125,26 +121,43 @@ def _read_checkpoint_encoder(
     notes = found.describe_choices()
     if architecture.timm_name is not None:
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
-        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size or size)
-        model = replace(model, mean=conventions.mean or model.mean, std=conventions.std or model.std)
+        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size)
         if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
             model = replace(model, architecture=PLAIN_VIT)
         encoder = check_library_model(model, options, reference)
     else:
-        is_simclr = options.simclr or architecture.is_simclr
-        if is_simclr:
-            conventions = SIMCLR_CONVENTIONS
-        elif architecture.has_wide_padding:
-            conventions = replace(conventions, padding="wide_stem")
-        elif exported_padding:  # --architecture has replaced the padding that the file states
-            conventions = replace(conventions, padding="torch")
-        encoder = check_resnet(found.tensors, conventions, size, options, reference)
-        if found.part != WHOLE_FILE and not options.mean and not is_simclr:
+        conventions = _guess_conventions(architecture, options, is_deepmind)
+        encoder = check_resnet(found.tensors, conventions, options, reference)
+        if is_deepmind and not options.image_size:
+            encoder = replace(encoder, image_size=DEEPMIND_IMAGE_SIZE)
+        if found.part != WHOLE_FILE and not options.mean and conventions != SIMCLR_CONVENTIONS:
             notes.append(ASSUMED_NORMALISATION)
     if found.part != WHOLE_FILE:
         source["part"] = escape_controls(found.part)
-    style = stated_style or _guess_style(encoder.spec)
-    return _with_style(replace(encoder, notes=(*notes, *encoder.notes)), style), source
+    return _with_style(replace(encoder, notes=(*notes, *encoder.notes)), _guess_style(encoder.spec)), source
+
+
+def _check_export(tensors: Any, metadata: ExportMetadata, options: ImportOptions, reference: str) -> CheckedEncoder:
+    """Return the encoder that `harness export` has written, as its metadata describes it."""
+    if options.architecture or options.part or options.simclr:
+        remedy = "leave out --architecture, --part and --simclr"
+        raise ConfigError(f"{reference} already specifies its architecture", remedy)
+    if not is_state_dict(tensors):
+        raise ConfigError(f"{reference} is not the export that its metadata describes", "export the encoder again")
+    if metadata.library != "harness":
+        return check_library_model(load_exported_model(metadata, tensors, reference), options, reference)
+    options = replace(options, image_size=options.image_size or metadata.image_size)
+    stated = metadata.encoder, metadata.width, metadata.norm
+    return check_resnet(tensors, metadata.conventions, options, reference, stated)
+
+
+def _guess_conventions(architecture: Architecture, options: ImportOptions, is_deepmind: bool) -> EncoderConventions:
+    """Return how the ResNet of another project scales and pads images."""
+    if options.simclr or architecture.is_simclr:
+        return SIMCLR_CONVENTIONS
+    if is_deepmind:
+        return DEEPMIND_CONVENTIONS
+    return EncoderConventions(padding="wide_stem" if architecture.has_wide_padding else "torch")
 
 
 def _guess_style(spec: ImportedEncoderSpec) -> ViewStyle:
@@ -161,8 +174,8 @@ def _with_style(encoder: CheckedEncoder, style: ViewStyle) -> CheckedEncoder:
     return replace(encoder, spec=replace(encoder.spec, **asdict(style)))
 
 
-def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, Any], dict[str, str]]:
-    """Read a checkpoint; return its content, how its encoder scales and pads images, its metadata, and its source.
+def _read_file(file: Path) -> tuple[Any, dict[str, str]]:
+    """Read a checkpoint; return its content and its source.
 
     The first bytes tell the format, because projects use many suffixes for one format, and `.ckpt` for several.
     """
@@ -170,13 +183,11 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, Any], dic
     with file.open("rb") as opened:
         start = opened.read(32)
     if is_torch_file(start):
-        conventions, facts = read_exported_facts(file)
-        return read_checkpoint(file), conventions, facts, source | {"origin": "torch"}
+        return read_checkpoint(file), source | {"origin": "torch"}
     if is_safetensors_file(start):
-        tensors, conventions = read_safetensors(file)
-        return tensors, conventions, read_metadata(file), source | {"origin": "safetensors"}
+        return read_safetensors(file), source | {"origin": "safetensors"}
     if start.startswith(pickle.PROTO):
-        return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, {}, source | {"origin": "haiku"}
+        return read_deepmind_checkpoint(file), source | {"origin": "haiku"}
     known = "a torch.save file, a safetensors file or a DeepMind BYOL checkpoint"
     raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}; download it again or convert it")
 
@@ -184,13 +195,18 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, Any], dic
 def check_resnet(
     tensors: Mapping[str, Tensor],
     conventions: EncoderConventions,
-    size: int | None,
     options: ImportOptions,
     reference: str,
+    stated: tuple[str, int, Norm] | None = None,
 ) -> CheckedEncoder:
-    """Return the ResNet whose tensors have torchvision's names."""
+    """Return the ResNet whose tensors have torchvision's names; shapes give its name and width unless `stated`."""
+    norm: Norm = "batch"
     try:
-        encoder, width, state = match_resnet(tensors)
+        if stated:
+            encoder, width, norm = stated
+            state = take_resnet_tensors(tensors, *stated)
+        else:
+            encoder, width, state = match_resnet(tensors)
     except ArchitectureMismatchError as error:
         raise ConfigError(f"{reference}: {error}") from None
     for name, tensor in state.items():
@@ -199,7 +215,7 @@ def check_resnet(
                 f"{reference}: {name} contains NaN or infinity", "use a checkpoint from before training diverged"
             )
     with torch.device("meta"):
-        network = build_imported_encoder(encoder, width)
+        network = build_imported_encoder(encoder, width, norm=norm)
     network.load_state_dict(state, assign=True)
     _compute_features(network, draw_noise_images(_SMALL_IMAGE_SIZE), reference)  # finite weights may still overflow
     mean, std = _choose_normalisation(conventions.mean, conventions.std, options, reference)
@@ -207,23 +223,21 @@ def check_resnet(
         kind="imported",
         encoder=encoder,
         width=width,
+        norm=norm,
         padding=conventions.padding,
         tensors_sha256=tensors_sha256(state),
         inputs="normalised" if options.mean or options.std else conventions.inputs,
         mean=mean,
         std=std,
     )
-    return CheckedEncoder(spec, state, options.image_size or size)
+    return CheckedEncoder(spec, state, _check_image_size(options.image_size, reference))
 
 
 def check_library_model(model: LibraryModel, options: ImportOptions, reference: str) -> CheckedEncoder:
     """Return a model as an encoder, if it gives one finite vector for each image; a library's ResNet becomes ours."""
     if options.simclr:
         raise ConfigError(f"{reference} is not a ResNet that was converted from SimCLR", "leave out --simclr")
-    size = options.image_size or model.image_size
-    if size is not None and not (isinstance(size, int) and 0 < size <= MAX_IMAGE_SIZE):
-        problem = f"{reference}: its image size must be a single number up to {MAX_IMAGE_SIZE}, not {size!r}"
-        raise ConfigError(problem, f"set it with `harness import {reference} --as NAME --image-size N`")
+    size = _check_image_size(options.image_size or model.image_size, reference)
     mean, std = _choose_normalisation(model.mean, model.std, options, reference)
     spec = ImportedEncoderSpec(
         kind="imported",
@@ -260,6 +274,13 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
     return CheckedEncoder(spec, state, size, model.definition, notes)
 
 
+def _check_image_size(size: Any, reference: str) -> int | None:
+    if size is None or (isinstance(size, int) and 0 < size <= MAX_IMAGE_SIZE):
+        return size
+    problem = f"{reference}: its image size must be a single number up to {MAX_IMAGE_SIZE}, not {size!r}"
+    raise ConfigError(problem, f"set it with `harness import {reference} --as NAME --image-size N`")
+
+
 def _compute_features(encoder: nn.Module, images: Tensor, reference: str) -> Tensor:
     """Return the features of images; raise ConfigError unless they are one finite vector for each image."""
     with torch.no_grad(), errors_of_network(reference, f"it must take images of {images.shape[-1]} px (--image-size)"):
@@ -281,7 +302,7 @@ def _as_our_resnet(
 ) -> CheckedEncoder | None:
     """Return our ResNet with the weights of a network; None unless it gives the same features for the images."""
     try:
-        resnet = check_resnet(with_torchvision_names(network.state_dict()), conventions, None, ImportOptions(), "")
+        resnet = check_resnet(with_torchvision_names(network.state_dict()), conventions, ImportOptions(), "")
     except ConfigError:
         return None
     ours = build_imported_encoder(resnet.spec.encoder, resnet.spec.width, conventions)

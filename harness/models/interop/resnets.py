@@ -130,9 +130,18 @@ def match_resnet(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Ten
     ArchitectureMismatchError if the tensors do not fit a ResNet.
     """
     encoder, width = _find_name_and_width(infer_shape(tensors), tensors["conv1.weight"].shape)
+    return encoder, width, take_resnet_tensors(tensors, encoder, width)
+
+
+def take_resnet_tensors(
+    tensors: Mapping[str, Tensor], encoder: str, width: int, norm: Norm = "batch"
+) -> dict[str, Tensor]:
+    """Return the tensors of this ResNet in single precision; raise ArchitectureMismatchError if they do not fit."""
+    if width < 1 or not (encoder in ENCODERS or _SHAPE_TEXT.fullmatch(encoder)):
+        raise ArchitectureMismatchError(f"{encoder!r} of width {width} is not a ResNet")
     state = {}
     with torch.device("meta"):
-        wanted = build_imported_encoder(encoder, width).state_dict()
+        wanted = build_imported_encoder(encoder, width, norm=norm).state_dict()
     for name, want in wanted.items():
         if name not in tensors:
             raise ArchitectureMismatchError(
@@ -149,7 +158,7 @@ def match_resnet(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Ten
             raise ArchitectureMismatchError(
                 f"{name}: found {_format_shape(tensor)}; {encoder} of width {width} has no tensor of that name"
             )
-    return encoder, width, state
+    return state
 
 
 def infer_shape(tensors: Mapping[str, Tensor]) -> ResNetShape:

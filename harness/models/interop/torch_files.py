@@ -6,7 +6,6 @@ before torch 1.6, in which MoCo was released, and all refuse newer protocols of 
 """
 
 import io
-import json
 import pickle
 import pickletools
 import re
@@ -15,7 +14,7 @@ import zipfile
 from _compat_pickle import IMPORT_MAPPING, NAME_MAPPING
 from collections import OrderedDict
 from pathlib import Path
-from typing import IO, Any, ClassVar
+from typing import IO, Any, ClassVar, TypeGuard
 
 import torch
 from safetensors import SafetensorError
@@ -23,14 +22,9 @@ from torch import Tensor
 from torch.serialization import MAGIC_NUMBER, safe_globals
 
 from harness.core.errors import ConfigError
-from harness.core.files import is_file
-from harness.core.from_dict import StructureError, from_dict
 from harness.core.restricted_pickle import ForbiddenPickleError, RestrictedUnpickler
 from harness.core.text import escape_controls
-from harness.models.interop.import_options import metadata_file
-from harness.models.interop.resnets import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import open_tensor_file
-from harness.specs.style import PAPER_STYLE, ViewStyle
 
 _ZIP_START = b"PK\x03\x04"
 # Names by which a pickle would run programs or code. Safety does not rest on this list, because they would only get a
@@ -100,9 +94,13 @@ def read_checkpoint(path: Path) -> Any:
 def read_state_dict(path: Path) -> dict[str, Tensor]:
     """Read a file of torch.save that holds nothing but named tensors."""
     state = read_checkpoint(path)
-    if not isinstance(state, dict) or not all(isinstance(k, str) and is_dense_tensor(v) for k, v in state.items()):
+    if not is_state_dict(state):
         raise ConfigError(f"{path} is not a plain state dict (names to tensors); save the model's state_dict() alone")
     return state
+
+
+def is_state_dict(value: Any) -> TypeGuard[dict[str, Tensor]]:
+    return isinstance(value, dict) and all(isinstance(k, str) and is_dense_tensor(v) for k, v in value.items())
 
 
 def is_dense_tensor(value: Any) -> bool:
@@ -283,52 +281,10 @@ def _shorten_storage_references(content: bytes) -> bytes:
     return bytes(shortened)
 
 
-def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]:
-    """Return the tensors of a file, and how the encoder scales and pads images, if the file says so."""
+def read_safetensors(path: Path) -> dict[str, Tensor]:
+    """Return the tensors of a safetensors file."""
     try:
         with open_tensor_file(path) as file:
-            tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
-            metadata = file.metadata() or {}
-            stated = {name: metadata[name] for name in ("padding", "inputs") if name in metadata}
-            if stated.get("inputs") == "normalised":  # only `harness export` writes this, and the numbers as JSON
-                stated |= {name: json.loads(metadata[name]) for name in ("mean", "std") if name in metadata}
-            return tensors, from_dict(EncoderConventions, stated)
-    except (StructureError, RecursionError, json.JSONDecodeError) as error:
-        raise ConfigError(f"{path}: its metadata: {error}") from None
+            return {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
     except SafetensorError as error:
         raise ConfigError(f"{path} is truncated or not a safetensors file ({error}); download it again") from None
-
-
-def read_metadata(path: Path) -> dict[str, str]:
-    """Return the texts in a valid safetensors file, such as the facts that `harness export` writes."""
-    with open_tensor_file(path) as file:
-        return dict(file.metadata() or {})
-
-
-def read_style(metadata: dict[str, str], path: Path) -> ViewStyle | None:
-    """Return the pretraining augmentation style, if `harness export` has written it into a file's metadata."""
-    if "augmentation_style" not in metadata:
-        return None
-    try:
-        return from_dict(ViewStyle, {name: metadata.get(name) for name in vars(PAPER_STYLE)})
-    except StructureError as error:
-        raise ConfigError(f"{path}: its metadata: {error}") from None
-
-
-def read_exported_facts(checkpoint: Path) -> tuple[EncoderConventions, dict[str, Any]]:
-    """Return the normalisation and all facts that `harness export` has written beside a .pth file, or the defaults."""
-    path = metadata_file(checkpoint)
-    try:
-        metadata = json.loads(path.read_bytes()) if is_file(path) else None
-        if not (isinstance(metadata, dict) and metadata.get("inputs") == "normalised"):  # it is not from an export
-            return TORCH_CONVENTIONS, {}
-        conventions = from_dict(EncoderConventions, {name: metadata.get(name) for name in ("mean", "std")})
-    except (ValueError, RecursionError) as error:
-        raise ConfigError(f"{path} is damaged ({error})", "export the encoder again, or delete this file") from None
-    return conventions, metadata
-
-
-def read_image_size(metadata: dict[str, Any]) -> int | None:
-    """Return the pretraining image size, if `harness export` has written it into a file's metadata."""
-    size = str(metadata.get("image_size"))
-    return int(size) if re.fullmatch(r"[1-9][0-9]{0,4}", size) else None

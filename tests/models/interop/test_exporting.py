@@ -10,15 +10,17 @@ import pytest
 import torch
 import torchvision
 from safetensors import safe_open
-from safetensors.torch import load_file
+from safetensors.torch import load_file, save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
 from harness.evaluation.linear.spec import LinearSpec
+from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
@@ -90,6 +92,46 @@ def test_safetensors_export_and_import(
     assert facts["padding"] == "same"
     assert facts["key"] == key
     assert import_file(path, "back")[0] == key
+
+
+@pytest.fixture
+def group_norm_export(site: Site, export_to_file: Callable[..., Path]) -> tuple[str, Path]:
+    spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=2, norm="group", seed=0)
+    key = write_spec(site.store, spec)
+    return key, export_to_file(key, "safetensors", Path("out.safetensors"))
+
+
+def test_an_export_with_group_norm_is_imported_as_the_same_network(
+    group_norm_export: tuple[str, Path], site: Site, import_file: Callable[..., tuple[str, list[str]]]
+) -> None:
+    key, path = group_norm_export
+    images = torch.randn(2, 3, 16, 16)
+    original, imported = (load_encoder(site.store, name).eval() for name in (key, import_file(path)[0]))
+    torch.testing.assert_close(imported(images), original(images), rtol=0, atol=0)
+    with raises_naming(ConfigError, path, "--architecture"):
+        import_file(path, "other", architecture="stem_padding=2")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "named"),
+    [
+        ("padding", "reflect", "reflect"),
+        ("encoder", "resnet_huge", "resnet_huge"),
+        ("width", "1", "conv1.weight"),
+        ("width", "-1", -1),
+        ("image_size", "-5", -5),
+        ("std", "[0, 0, 0]", "std"),
+        ("library", "timm", "JSONDecodeError"),
+    ],
+)
+def test_an_export_with_wrong_metadata_is_refused(
+    name: str, text: str, named: object, group_norm_export: tuple[str, Path], import_file: Callable[..., object]
+) -> None:
+    _, path = group_norm_export
+    with safe_open(path, "pt") as file:
+        save_file(load_file(path), "changed.safetensors", file.metadata() | {name: text})
+    with raises_naming(ConfigError, "changed.safetensors", named):
+        import_file(Path("changed.safetensors"))
 
 
 def test_a_trained_encoder_is_exported(

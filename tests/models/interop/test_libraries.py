@@ -187,12 +187,13 @@ def test_timm_loads_an_export(import_file: Import, export_to_file: Callable[...,
 def test_an_export_is_imported_as_the_same_encoder(
     write: Callable[..., object], family: str, site: Site, import_file: Import
 ) -> None:
-    """Check that the configuration, the mean and the size of the images survive, which the tensors do not show."""
+    """Check that the number of heads, the mean and the size of the images survive, which the tensors do not show."""
     write(FOLDER, family)
     key, _ = import_file(FOLDER)
-    export_encoder(key, "safetensors", Path("out.safetensors"), site.store, print, IMAGE_SIZE)
-    assert import_file(Path("out.safetensors"), "back")[0] == key
-    assert read_description("back").image_size == IMAGE_SIZE
+    for form in ["safetensors", "timm"] if write is write_timm_folder else ["safetensors"]:
+        export_encoder(key, form, Path("out"), site.store, print, IMAGE_SIZE)
+        assert import_file(Path("out"), f"from_{form}")[0] == key
+        assert read_description(f"from_{form}").image_size == IMAGE_SIZE
 
 
 def test_the_code_in_an_export_is_not_executed(import_file: Import, export_to_file: Callable[..., Path]) -> None:

@@ -18,7 +18,7 @@ from safetensors.torch import save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
-from harness.models.interop.resnets import TORCH_CONVENTIONS, build_imported_encoder, match_resnet
+from harness.models.interop.resnets import build_imported_encoder, match_resnet
 from harness.models.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
 from tests.support.messages import mentions, raises_naming
 
@@ -43,8 +43,7 @@ def test_torchvisions_weights_give_its_outputs(encoder: str, form: str, tmp_path
         tensors = read_state_dict(path)
     else:
         save_file(theirs.state_dict(), path)
-        tensors, conventions = read_safetensors(path)
-        assert conventions == TORCH_CONVENTIONS
+        tensors = read_safetensors(path)
     name, width, state = match_resnet(tensors)
     assert (name, width) == (encoder, 1)
     with torch.device("meta"):  # avoids drawing initial weights, which would take most of the time
@@ -211,6 +210,3 @@ def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
         read_checkpoint(path)
         with raises_naming(ConfigError, "broken.pth", "state_dict"):
             read_state_dict(path)
-    save_file({"w": torch.zeros(1)}, as_safetensors, {"padding": "reflect", "format": "pt"})
-    with raises_naming(ConfigError, "broken.safetensors", "padding", "same_pool", "reflect"):
-        read_safetensors(as_safetensors)
