@@ -37,6 +37,7 @@ from harness.models.interop.hub import (
     read_json_object,
     require_transformers,
 )
+from harness.models.interop.preprocessing import read_preprocessing
 from harness.models.interop.resnets import Renormalisation
 from harness.models.interop.torch_files import read_safetensors, read_state_dict
 from harness.specs.encoders import ImportedEncoderSpec, Library
@@ -224,10 +225,12 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
             tensors |= read_state_dict(file)
     if library == "timm":
         return load_timm_model(config, tensors, reference)
-    has_preprocessor = is_file(folder / PREPROCESSOR_FILE)
-    preprocessing = read_json_object(folder / PREPROCESSOR_FILE, reference) if has_preprocessor else {}
     with errors_of_network(reference), forbid_fetching():
-        return _load_transformers_model(config, preprocessing, tensors, reference)
+        model = _load_transformers_model(config, tensors, reference)
+        if not is_file(folder / PREPROCESSOR_FILE):
+            return model
+        size, mean, std = read_preprocessing(folder, reference)
+    return replace(model, image_size=size or model.image_size, mean=mean, std=std)
 
 
 def load_exported_model(metadata: ExportMetadata, tensors: dict[str, Tensor], reference: str) -> LibraryModel:
@@ -241,7 +244,7 @@ def load_exported_model(metadata: ExportMetadata, tensors: dict[str, Tensor], re
             config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
             model = load_timm_model(config, tensors, reference)
         elif find_library(settings["config"], reference) == "transformers":
-            model = _load_transformers_model(settings["config"], {}, tensors, reference)
+            model = _load_transformers_model(settings["config"], tensors, reference)
         else:
             raise ConfigError(f"{reference}: its metadata is not a transformers config", "export it again")
     if metadata.encoder == PLAIN_VIT:
@@ -318,9 +321,7 @@ def _is_recomputed(name: str, network: nn.Module) -> bool:
     return name in dict(network.named_buffers())
 
 
-def _load_transformers_model(
-    config: Mapping[str, Any], preprocessing: Mapping[str, Any], tensors: dict[str, Tensor], reference: str
-) -> LibraryModel:
+def _load_transformers_model(config: Mapping[str, Any], tensors: dict[str, Tensor], reference: str) -> LibraryModel:
     transformers = importlib.import_module("transformers")
     model_type = str(config["model_type"])
     transformers.logging.set_verbosity_error()  # it would list the tensors of the head, which are left out on purpose
@@ -343,26 +344,9 @@ def _load_transformers_model(
         None, config=built_config, state_dict=tensors, dtype=torch.float32, output_loading_info=True, **arguments
     )
     _check_complete(reference, model_type, sorted(loading["missing_keys"]))
-    size = _find_image_size(preprocessing, built_config)
-    mean = preprocessing.get("image_mean")
-    std = preprocessing.get("image_std")
-    if preprocessing.get("do_normalize") is False:
-        mean, std = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
+    size = getattr(built_config, "image_size", None)
     definition = json.dumps({"config": settings, "arguments": arguments}, sort_keys=True).encode()
-    return LibraryModel("transformers", model_type, network, definition, size, mean, std, is_plain=True)
-
-
-def _find_image_size(preprocessing: Mapping[str, Any], config: Any) -> Any:
-    """Return the side of a model's images, from its preprocessor's settings or else from its configuration."""
-    if preprocessing.get("do_center_crop", True) and preprocessing.get("crop_size"):
-        size = preprocessing["crop_size"]
-    elif preprocessing.get("size"):
-        size = preprocessing["size"]
-    else:
-        size = getattr(config, "image_size", None)
-    if isinstance(size, dict):
-        return size.get("height") or size.get("shortest_edge")
-    return size
+    return LibraryModel("transformers", model_type, network, definition, size, is_plain=True)
 
 
 def _keep_network_settings(config: Mapping[str, Any]) -> dict[str, Any]:

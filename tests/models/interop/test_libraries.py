@@ -355,6 +355,30 @@ def test_a_resnet_with_finite_weights_may_still_return_nan(site: Site, import_fi
     assert_refused(site, import_file, Path("last.pth"), "NaN")
 
 
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"image_processor_type": "EfficientNetImageProcessor"},  # divides by the std twice
+        {"image_processor_type": "MobileViTImageProcessor"},  # gives BGR
+        {"do_rescale": False},
+        {"auto_map": {"AutoImageProcessor": "code.Processor"}},
+    ],
+)
+def test_a_model_whose_preprocessing_is_not_ours_is_refused(settings: dict, site: Site, import_file: Import) -> None:
+    write_transformers_folder(FOLDER, "vit")
+    path = FOLDER / "preprocessor_config.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | settings))
+    assert_refused(site, import_file, FOLDER, FOLDER, "MEAN")
+
+
+def test_the_defaults_of_an_image_processor_count(site: Site, import_file: Import) -> None:
+    """Check a ViT whose file leaves out the mean and std, which are then 0.5 and not ImageNet's."""
+    model: Any = write_transformers_folder(FOLDER, "vit")
+    (FOLDER / "preprocessor_config.json").write_text(json.dumps({"size": IMAGE_SIZE}))
+    key, _ = import_file(FOLDER)
+    assert_same_features(site, key, lambda x: model.vit(x).last_hidden_state[:, 0], {"mean": HALF, "std": HALF})
+
+
 def test_transformers_never_fills_in_random_weights(site: Site, import_file: Import) -> None:
     """Check a model that lacks a tensor, which transformers itself would only warn of, and a model for text."""
     write_transformers_folder(FOLDER, "dinov2")
