@@ -82,16 +82,16 @@ def judge_network(speeds: Collection[NetworkSpeed], nodes: int, on_gpus: bool) -
 
 def _time_all_reduce(store_socket: StoreSocket, rank: int, world: int, gpu: int | None) -> NetworkSpeed:
     if gpu is None:
-        return NetworkSpeed(_measure_gb_s("gloo", "cpu", store_socket, rank, world), "gloo")
+        return NetworkSpeed(_measure_gb_s(torch.device("cpu"), store_socket, rank, world), "gloo")
     with tempfile.NamedTemporaryFile("r", errors="replace") as log:  # NCCL names its transport only in its log
         os.environ.update(NCCL_DEBUG="INFO", NCCL_DEBUG_SUBSYS="INIT,NET", NCCL_DEBUG_FILE=log.name)
-        gb_s = _measure_gb_s("nccl", f"cuda:{gpu}", store_socket, rank, world)
+        gb_s = _measure_gb_s(torch.device("cuda", gpu), store_socket, rank, world)
         network = re.search(r"Using network (.+)", log.read())
     return NetworkSpeed(gb_s, network[1].strip() if network else "an unknown transport")
 
 
-def _measure_gb_s(backend: str, device: str, store_socket: StoreSocket, rank: int, world: int) -> float:
-    join_process_group(store_socket, backend, rank, world, 2 * WORKER_LIMIT_S)  # `ask_workers` names a rank that hangs
+def _measure_gb_s(device: torch.device, store_socket: StoreSocket, rank: int, world: int) -> float:
+    join_process_group(store_socket, device, rank, world, 2 * WORKER_LIMIT_S)  # `ask_workers` names a rank that hangs
     values = torch.zeros(TENSOR_BYTES // 4, device=device)
     dist.all_reduce(values)  # warm-up, which opens the connections
     wait_for_gpu()

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 import ray
+import torch
 import torch.distributed as dist
 
 LOOPBACK_INTERFACE = "lo0" if sys.platform == "darwin" else "lo"
@@ -34,8 +35,10 @@ def open_store_socket(nodes: int) -> StoreSocket:
     return StoreSocket(host, port, listener.detach())
 
 
-def join_process_group(store_socket: StoreSocket, backend: str, rank: int, world: int, timeout_s: float) -> None:
-    """Initialise the default process group; every rank must call this at the same time."""
+def join_process_group(
+    store_socket: StoreSocket, device: torch.device, rank: int, world: int, timeout_s: float
+) -> None:
+    """Initialise the default process group, with NCCL on a GPU or gloo on a CPU; all ranks must call this together."""
     if ipaddress.ip_address(store_socket.host).is_loopback:  # gloo and NCCL open ports too
         os.environ.setdefault("GLOO_SOCKET_IFNAME", LOOPBACK_INTERFACE)
         os.environ.setdefault("NCCL_SOCKET_IFNAME", LOOPBACK_INTERFACE)
@@ -48,4 +51,9 @@ def join_process_group(store_socket: StoreSocket, backend: str, rank: int, world
         timeout=timeout,
         master_listen_fd=store_socket.descriptor if rank == 0 else None,
     )
-    dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=timeout)
+    if device.type == "cpu":
+        dist.init_process_group("gloo", store=store, rank=rank, world_size=world, timeout=timeout)
+        return
+    torch.cuda.set_device(device)
+    # without `device_id`, torch guesses the GPU from the rank
+    dist.init_process_group("nccl", store=store, rank=rank, world_size=world, timeout=timeout, device_id=device)

@@ -99,12 +99,11 @@ def _join_workers(store_socket: StoreSocket, backend: str, timeout_s: float) -> 
     os.environ["LOCAL_RANK"] = str(context.get_local_rank())
     os.environ["LOCAL_WORLD_SIZE"] = str(context.get_local_world_size())
     os.environ.setdefault("TORCH_NCCL_ASYNC_ERROR_HANDLING", "1")  # abort NCCL and end the process after a timeout
-    join_process_group(store_socket, backend, rank, world, timeout_s)
+    device = ray.train.torch.get_device() if backend == "nccl" else torch.device("cpu")
+    join_process_group(store_socket, device, rank, world, timeout_s)
     # NCCL connects in its first collective, and has no timeout for that. Here, the watchdog notices a hang soonest.
     if backend == "nccl":
-        device = ray.train.torch.get_device()
-        torch.cuda.set_device(device)
-        torch.distributed.barrier(device_ids=[device.index])
+        torch.distributed.barrier()
 
 
 def train_with_workers(worker: Worker, trial_id: str) -> Record:
