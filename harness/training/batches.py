@@ -305,7 +305,7 @@ class Prefetcher[T]:
             asked = time.perf_counter()
 
     def _iterate_ahead(self) -> Iterator[T]:
-        side = torch.cuda.Stream(self._device)
+        side = _find_side_stream(self._device)
         # the main stream may still be computing tensors from which the next batch is made
         side.wait_stream(torch.cuda.current_stream(self._device))
 
@@ -328,6 +328,12 @@ class Prefetcher[T]:
             self._waits.append((before, after))
             yield batch
             batch = ready
+
+
+@functools.cache
+def _find_side_stream(device: torch.device) -> torch.cuda.Stream:
+    """Return the one stream in which all batches are prepared; torch would cache memory for each further stream."""
+    return torch.cuda.Stream(device)
 
 
 def _find_tensors(batch: object) -> Iterator[Tensor]:

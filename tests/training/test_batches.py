@@ -101,7 +101,6 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
         said.append("on main")
 
     asked: dict[str, Any] = {
-        "Stream": lambda _device: Stream("side", said),
         "current_stream": lambda _device: main,
         "stream": on,
         "Event": lambda **_: Event(said),
@@ -109,6 +108,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     for name, answer in asked.items():
         monkeypatch.setattr(torch.cuda, name, answer)
     monkeypatch.setattr(Tensor, "record_stream", keep)
+    monkeypatch.setattr(batches, "_find_side_stream", lambda _device: Stream("side", said))
     monkeypatch.setattr(batches, "has_streams", lambda _device: True)
     return said
 

@@ -20,6 +20,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
 from harness.training import invariants
+from harness.training.batches import Prefetcher
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
@@ -60,6 +61,18 @@ def test_several_arrays_are_copied_in_one_transfer() -> None:
     there = copy_arrays_to_device(arrays, GPU)
     assert all(x.device == GPU for x in there.values())
     assert all(np.array_equal(there[name].cpu().numpy(), array) for name, array in arrays.items())
+
+
+def test_reading_a_split_again_reserves_no_more_memory() -> None:
+    """Each measurement of the kNN monitor reads its splits through new prefetchers."""
+    reserved = []
+    for _ in range(4):
+        batches = (torch.empty(1 << 22, device=GPU) for _ in range(4))
+        for _batch in Prefetcher(batches, GPU):
+            torch.cuda.synchronize()
+        del _batch
+        reserved.append(torch.cuda.memory_reserved())
+    assert reserved[1:] == [reserved[1]] * 3
 
 
 def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[TrainingState, list[float]]:
