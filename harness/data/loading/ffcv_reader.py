@@ -130,10 +130,11 @@ def _copy_all(positions, memory, metadata, storage):  # type: ignore[no-untyped-
 class MappedFileManager(OSCacheManager):
     """A memory manager for FFCV that only maps the file, since `MultiViewDecoder` finds an image by its metadata."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, beton: Beton, reader: Reader) -> None:
         # From this table FFCV would build dictionaries and sets of all images, which take 0.7 GB for ImageNet.
         reader.alloc_table = np.empty(0, reader.alloc_table.dtype)
         super().__init__(reader)
+        self.context.mmap = beton.bytes  # with a second map, each page would count twice as resident memory
 
     def compile_reader(self) -> None:
         """Compile nothing; FFCV's function would make numba treat byte arrays as read-only, even in other functions."""
@@ -146,7 +147,8 @@ class FfcvReader:
         disabled = {name: None for name, _ in FIELDS}
         self.beton = beton
         # FFCV's Loader has no argument for the class of its memory manager.
-        with _compile_lock, patch("ffcv.loader.loader.OSCacheManager", MappedFileManager):
+        manager = functools.partial(MappedFileManager, beton)
+        with _compile_lock, patch("ffcv.loader.loader.OSCacheManager", manager):
             self.loader = ffcv.Loader(
                 str(beton.path),
                 batch_size=1,  # the real batch size and order are arguments of `batches`

@@ -296,6 +296,16 @@ def test_a_loader_keeps_few_bytes_for_each_image(photos: Path, tmp_path: Path) -
     assert kept / count < 200  # with FFCV's own memory manager, more than 500
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lists the maps of a process")
+def test_a_dataset_is_mapped_once(tmp_path: Path, draw_params: DrawViewParams) -> None:
+    """Each map of a page counts as resident memory, which some clusters limit."""
+    path = tmp_path / "train.beton"
+    write_beton(path, "jpeg", samples(BATCH), BATCH)
+    with Loader(path, BATCH, SIZE) as loader:
+        list(loader.batches(np.arange(BATCH), draw_params))
+        assert Path("/proc/self/maps").read_text().count(str(path)) == 1
+
+
 def test_memory_is_pinned_on_the_gpu_of_the_caller(
     loader: Loader, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
