@@ -12,8 +12,8 @@ from harness.planning.cost import count_passes
 from harness.planning.gpus import Resources
 from harness.planning.plan import PlannedRun, total_device_hours
 
-# The synchronisation overhead per step, expressed as the number of images that a device processes in that time.
-# With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/benchmarks.md.
+# ASSUMED: the synchronisation overhead per step, as the number of images that a device processes in that time.
+# It is fitted to a model of a ResNet-50's collectives on 8 to 64 H100s; no run on several GPUs has been timed.
 SYNC_OVERHEAD_IMAGES = 20
 # A step takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
 # With activation checkpointing, a step takes as long as five forward passes.
