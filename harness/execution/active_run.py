@@ -325,5 +325,5 @@ def _delete_unchosen_networks(store: RunsFolder, record: Record) -> None:
     """
     for key in record.spec.get("candidates", ()):
         if key != record.chosen_key:
-            with suppress(OSError):  # most kinds of candidates save no network; `harness clean` deletes what remains
+            with suppress(OSError):  # most kinds of candidates save no network
                 (store.attempt_folder(key) / NETWORK_FILE).unlink()

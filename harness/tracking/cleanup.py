@@ -14,7 +14,6 @@ from typing import NamedTuple
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder, stale_temporary_files, write_json
 from harness.core.lease import find_abandoned
-from harness.specs.choice import NETWORK_FILE
 from harness.tracking.attempts import find_busy_attempts
 from harness.tracking.records import (
     CHECKPOINTS_FOLDER,
@@ -174,12 +173,14 @@ def measure_garbage(path: Path, why: str) -> Garbage:
 
 
 def find_garbage(store: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
-    """Yield caches and leftovers; during a sweep, the networks and features that its runs may read are kept."""
+    """Yield caches and leftovers, but nothing that only training could restore. A sweep may need cached features."""
     records = _read_idle_runs(store)
     for key, record in records.items():
         yield from _find_leftovers(store, key, record)
     if not driver_is_running(ray_folder):
-        yield from _find_caches(store, records)
+        for key in records:
+            if (features := store.attempt_folder(key) / FEATURES_FOLDER).exists():
+                yield measure_garbage(features, "cached features; recomputed when needed")
         for folder in sorted(store.path.parent.glob(f"{TUNE_FOLDER}/*/")):
             if _OUR_TUNE_EXPERIMENT.fullmatch(folder.name):
                 yield measure_garbage(folder, "Ray Tune's copy of the curves and validation scores")
@@ -228,29 +229,16 @@ def _read_idle_runs(store: RunsFolder) -> dict[str, Record | None]:
 
 
 def _find_leftovers(store: RunsFolder, key: str, record: Record | None) -> Iterator[Garbage]:
-    """Yield a run's half-written files, and the checkpoints from which no attempt will continue."""
+    """Yield a run's half-written files, and its checkpoints once it has finished.
+
+    Any other run may still resume: another experiment may need a stopped trial, and a retired run can be restored.
+    """
     folder = store.run_folder(key)
     last_attempt = store.attempt_folder(key)
     for place in sorted({folder, last_attempt, last_attempt / SNAPSHOTS_FOLDER}):
         for path in sorted(stale_temporary_files(place)):
             yield measure_garbage(path, "partially written by a process that was killed")
-    for path in sorted(folder.glob(f"attempt-*/{CHECKPOINTS_FOLDER}")):
-        if path.parent != last_attempt:
-            yield measure_garbage(path, "checkpoints of an earlier attempt")
-    checkpoints = last_attempt / CHECKPOINTS_FOLDER
-    if record is not None and record.state in ("done", "stopped", "retired") and checkpoints.is_dir():
-        yield measure_garbage(checkpoints, f"the run is {record.state}")
-
-
-def _find_caches(store: RunsFolder, records: dict[str, Record | None]) -> Iterator[Garbage]:
-    """Yield cached features, and the weights of candidates whose selection run has finished."""
-    decided = set()
-    for record in records.values():
-        if record is not None and record.state == "done":
-            decided.update(record.spec.get("candidates", ()))
-    for key in records:
-        attempt = store.attempt_folder(key)
-        if key in decided and (attempt / NETWORK_FILE).exists():
-            yield measure_garbage(attempt / NETWORK_FILE, "candidate weights; model selection has finished")
-        if (attempt / FEATURES_FOLDER).exists():
-            yield measure_garbage(attempt / FEATURES_FOLDER, "cached features; recomputed when needed")
+    if record is not None and record.state in FINISHED_STATES:
+        for path in sorted({last_attempt / CHECKPOINTS_FOLDER, *folder.glob(f"attempt-*/{CHECKPOINTS_FOLDER}")}):
+            if path.is_dir():
+                yield measure_garbage(path, "checkpoints of a finished run")

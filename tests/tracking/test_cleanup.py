@@ -51,23 +51,15 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     assert driver_is_running(tmp_path / "ray"), "a sweep that cannot be read may still be running"
 
 
-def test_networks_of_candidates_are_deleted_after_the_choice(
+def test_the_chosen_network_is_kept_because_a_wider_grid_may_choose_it_again(
     runs: RunsFolder, write_record: Callable[..., Record], tmp_path: Path
 ) -> None:
     cell_seed = expand_table("8", "laptop", seeds=1, cell_id="byol").cell_seeds[0]
     for spec in (cell_seed.encoder, *cell_seed.candidates):
         write_record(spec, "done")
-    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in cell_seed.candidates]
-    for path in networks:
-        path.write_bytes(b"0" * 1000)
-    assert list(find_garbage(runs, tmp_path / "ray")) == []
+    (runs.attempt_folder(run_key(cell_seed.candidates[0])) / NETWORK_FILE).write_bytes(b"0" * 1000)
     write_record(cell_seed.evaluation, "done")
-    made = list(find_garbage(runs, tmp_path / "ray"))
-    assert [(one.path, one.bytes) for one in made] == [(path, 1000) for path in sorted(networks)]
-    for one in made:
-        one.remove()
-    assert all(runs.read(key) is not None for key in cell_seed.keys)
-    assert not any(path.exists() for path in networks)
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_tunes_results_are_a_cache_unless_a_sweep_is_writing_them(
@@ -150,8 +142,8 @@ def test_runs_retired_after_they_finished_are_kept(
     assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
-@pytest.mark.parametrize("state", ["running", "failed"])
-def test_checkpoints_from_which_a_run_will_continue_are_kept(
+@pytest.mark.parametrize("state", ["running", "failed", "stopped", "retired"])
+def test_checkpoints_from_which_a_run_may_continue_are_kept(
     runs: RunsFolder, tiny_specs: Tiny, write_record: Callable[..., Record], tmp_path: Path, state: str
 ) -> None:
     (runs.attempt_folder(write_record(tiny_specs[0], state).key) / "checkpoints").mkdir()
