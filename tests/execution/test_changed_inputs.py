@@ -157,8 +157,11 @@ def test_a_choice_follows_its_candidates(
 
 
 @pytest.mark.slow
-def test_a_deleted_network_is_trained_again(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
-    """Check that a grid of one candidate can be tested after the whole grid has chosen another one."""
+@pytest.mark.parametrize("new", [(), ("0123456789abcdef",)], ids=["fewer candidates", "a new candidate"])
+def test_a_deleted_network_is_trained_again(
+    runs: RunsFolder, short: Tiny, execute: Execute, new: tuple[str, ...]
+) -> None:
+    """Check that a candidate can be tested after a grid has chosen another one."""
     subject = execute(short[0]).key
     first = replace(candidates("digits", subject)[1], epochs=1, steps=None, batch_size=512, precision="float32")
     first = replace(first, data=replace(first.data, image_size=8))
@@ -175,7 +178,7 @@ def test_a_deleted_network_is_trained_again(runs: RunsFolder, short: Tiny, execu
         return Plan((planned,), MachineSpeeds(find_machine("cpu", "here")))
 
     assert retire_lost_candidates(plan_choice(whole), runs) == []
-    assert retire_lost_candidates(plan_choice(single), runs) == [loser]
+    assert retire_lost_candidates(plan_choice(replace(single, candidates=(loser, *new))), runs) == [loser]
     assert read_status(runs, loser, specs[loser]) == "missing"
     execute(specs[loser])
     assert execute(single).state == "done"
