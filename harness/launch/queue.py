@@ -1,6 +1,7 @@
 """Queue the missing runs of a plan in order, and track which can start. This module does not use Ray."""
 
 import time
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -15,6 +16,8 @@ from harness.tracking.records import FINISHED_STATES, RecordError, RunsFolder
 
 POLL_INTERVAL_S = 2.0  # for polling a run that another process is working on
 RUNS_PER_POLL = 20  # with more runs than this, poll less often to limit the load on shared storage
+# An idle job waits for a run of another job if it can then share more work than this fraction of the run's own.
+NOTABLE_SHARED_WORK = 0.1
 
 
 class RunQueue:
@@ -75,11 +78,33 @@ class RunQueue:
                 yield run
 
     def is_left_to_peers(self) -> bool:
-        """Return whether each remaining run is held by a live job with the same plan, or waits for such a run."""
+        """Return whether live jobs with the same plan hold all ready runs, and need no help with the later ones."""
         if self._claims is None or self._taken or not self.left:
             return False
         unblocked = [run.key for run in self.left.values() if self.left.keys().isdisjoint(run.spec.needs)]
-        return all(key in self._busy_until for key in unblocked) and self._claims.are_held(unblocked)
+        if not all(key in self._busy_until for key in unblocked) or self._expects_shared_work():
+            return False
+        return self._claims.are_held(unblocked)
+
+    def _expects_shared_work(self) -> bool:
+        """Return whether several jobs will have work when a remaining run ends.
+
+        This is so after the trials of a search, and after a run with several long evaluations. A job does not keep its
+        GPUs idle for a single linear probe, which the job that has trained the encoder starts at once.
+        """
+        searches = [table_spec for table_spec in self.plan.table_specs if table_spec.search]
+        if any(key in self.left for search in searches for key in search.runs()):
+            return True
+        # by the key of a run, the hours of each group of runs that waits for it and is trained together
+        waiting = defaultdict[str, dict[object, float]](dict)
+        for run in self.left.values():
+            for key in self.left.keys() & run.spec.needs:
+                waiting[key][run.spec.shared_features or run.key] = run.hours_left
+        for key, groups in waiting.items():
+            shared_hours = sum(groups.values()) - max(groups.values())
+            if shared_hours > NOTABLE_SHARED_WORK * self.left[key].hours_left:
+                return True
+        return False
 
     def take(self, run: PlannedRun) -> list[PlannedRun]:
         """Take a ready run and the runs that are trained together with it; empty if the run is unavailable."""

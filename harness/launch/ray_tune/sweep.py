@@ -79,7 +79,7 @@ def execute_plan(
     are executed. Its thread must not start sooner, because the working directory changes while Ray starts.
 
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end. In a SLURM job, raises
-    LeftToPeersError as soon as other jobs hold all remaining runs.
+    LeftToPeersError as soon as other jobs need no help with the remaining runs.
     """
     check_imported_encoders(plan, site.store)
     with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address) as dashboard:

@@ -4,10 +4,12 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+from harness import Study
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.table_spec import TableSpec
 from harness.core import lease
@@ -90,6 +92,26 @@ def test_an_idle_job_leaves_unless_a_run_comes_back(plan: Plan, join: Joining) -
     assert (take_ready(idle), idle.is_left_to_peers()) == ([], True)
     busy.put_back(run)
     assert (idle.is_left_to_peers(), take_ready(idle)) == (False, [run])
+
+
+@pytest.mark.usefixtures("outside_checkout")
+@pytest.mark.parametrize(
+    ("options", "leaves"),
+    [
+        ({"target": "5b"}, True),
+        ({"target": "byol", "evaluate": ["linear", "knn"]}, True),
+        ({"target": "3"}, False),
+        ({"target": ["byol", "simclr"], "over": {"lr": "log:0.02:2"}, "trials": 2}, False),
+    ],
+)
+def test_an_idle_job_stays_for_fine_tunings_and_final_runs(
+    options: dict[str, Any], leaves: bool, join: Joining
+) -> None:
+    changes = {name: value for name, value in options.items() if name != "target"}
+    plan = Study(options["target"], profile="imagenet", **changes).plan().plan
+    busy, idle = join(plan), join(plan)
+    take_ready(busy)
+    assert (take_ready(idle), idle.is_left_to_peers()) == ([], leaves)
 
 
 def test_a_job_waits_for_a_job_that_would_not_write_its_table(
