@@ -6,7 +6,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from harness.config.expansion.expand import expand_experiment
-from harness.config.experiment.built_in import table_ids
 from harness.config.experiment.definition import name_owner
 from harness.config.experiment.reading import find_experiment, saved_names
 from harness.config.find_files import PAPER_PROFILE
@@ -37,15 +36,12 @@ class UsedRuns:
 
 
 def list_used_runs(site: Site) -> UsedRuns:
-    """Return the runs of the saved experiments, and of the papers' tables that were started."""
-    saved = saved_names()
-    papers = {f"table{table_id}" for table_id in table_ids()}
+    """Return the runs of the saved experiments, and of all that were started, also from another HARNESS_EXPERIMENTS."""
     keys = defaultdict[str, set[str]](set)
     for (_, name), index in read_all_indexes(site.home).items():
-        if name_owner(name) in saved or name in papers:  # --debug leaves an index, but no experiment
-            keys[name_owner(name)].update(list_keys(index))
+        keys[name_owner(name)].update(list_keys(index))
     unreadable = set()
-    for name in saved:
+    for name in saved_names():
         try:
             keys[name].update(_list_shown_runs(name, site))  # `report --replace` saves a table without starting it
         except UserError:

@@ -1,6 +1,7 @@
 """Remember the commands that ran each experiment with each profile, for `harness status`. No result depends on it."""
 
 import json
+import os
 import shutil
 import time
 import uuid
@@ -10,6 +11,8 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from harness.config.expansion.table_spec import TableSpec
+from harness.config.find_files import EXPERIMENT_FILE
+from harness.config.site_settings import experiments_folder
 from harness.core.errors import UserError
 from harness.core.files import list_folder, read_file, write_json
 from harness.core.from_dict import from_dict
@@ -30,6 +33,7 @@ class HistoryEntry:
         precision: the precision that replaced bfloat16.
         lease: the name of the lease that the command holds while it runs; empty once it has ended by itself.
         job: the name of the folder of the job, if it was submitted.
+        folders: every HARNESS_EXPERIMENTS from which an experiment of this name was run.
 
     """
 
@@ -40,6 +44,7 @@ class HistoryEntry:
     precision: str = "bfloat16"
     lease: str = ""
     job: str = ""
+    folders: tuple[str, ...] = ()
 
 
 def read_history(home: Path, name: str = "*") -> list[HistoryEntry]:
@@ -64,6 +69,7 @@ def add_to_history(home: Path, table_spec: TableSpec, command: str, *, lease: st
         precision=table_spec.experiment.precision,
         lease=lease,
         job=job,
+        folders=tuple(sorted({str(experiments_folder()), *(earlier[0].folders if earlier else ())})),
     )
     if earlier and (table_spec.experiment.origin.was_saved or not command):
         commands = dict.fromkeys((*earlier[0].commands, *entry.commands))
@@ -89,6 +95,12 @@ def record_command(home: Path, table_specs: Sequence[TableSpec], command: str) -
             _release_entries(home, lease)
             raise
         _release_entries(home, lease)
+
+
+def is_saved_elsewhere(home: Path, name: str) -> bool:
+    """Return whether another HARNESS_EXPERIMENTS has an experiment of this name, which uses this results directory."""
+    folders = {Path(folder) for entry in read_history(home, name) for folder in entry.folders}
+    return any(os.path.exists(folder / name / EXPERIMENT_FILE) for folder in folders - {experiments_folder()})
 
 
 def is_running(home: Path, entry: HistoryEntry) -> bool:

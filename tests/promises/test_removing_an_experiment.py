@@ -61,6 +61,21 @@ def test_a_run_that_another_experiment_evaluates_is_not_suggested(workspace: Wor
     assert workspace.show("later").numbers
 
 
+@pytest.mark.parametrize("theirs", [SMALL, LARGE], ids=["the same name", "another name"])
+def test_the_runs_of_another_folder_of_experiments_are_not_suggested(
+    workspace: Workspace, theirs: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setenv("HARNESS_EXPERIMENTS", str(workspace.home / "theirs"))
+        workspace.do(theirs)
+    their_runs = list_runs(workspace)
+    for _ in range(2):  # the first round must not make the results directory forget them
+        workspace.do(SMALL)
+        output = workspace.do("clean small --yes").output
+        suggested = " ".join(re.findall(r"harness clean (.*)", output)).split()
+        assert their_runs.isdisjoint(suggested)
+
+
 def test_cleaning_a_search_removes_its_final_table(workspace: Workspace) -> None:
     workspace.do("run byol --over lr=0.1,0.2 --name tuned --seeds 1")
     workspace.do("clean tuned --yes")
