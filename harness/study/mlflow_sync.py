@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.definition import is_final_name
+from harness.config.experiment.definition import Experiment, is_final_name
 from harness.config.find_files import EXPERIMENT_FILE
 from harness.config.saving import experiment_folder, read_if_valid
+from harness.config.settings.profile import choose_precision
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder, path_exists
 from harness.core.text import Say, print_notice
@@ -27,10 +28,11 @@ from harness.reporting.formats.table_files import SUPPORTING_FOLDER
 from harness.reporting.layouts.adapted_layout import add_paper_names
 from harness.study.search import recall_experiment
 from harness.study.sharing.packing import pack_definitions
+from harness.tracking.history import read_history
 from harness.tracking.mlflow.sqlite_file import find_sqlite_file
 from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
-from harness.tracking.run_index import list_seeds, read_all_indexes, read_index
+from harness.tracking.run_index import list_keys, list_seeds, read_all_indexes, read_index
 
 if TYPE_CHECKING:
     from harness.tracking.mlflow.client import Mlflow
@@ -87,7 +89,7 @@ def sync_home(site: Site, warn: Say = print_notice) -> int:
     for profile, name in sorted({*read_all_indexes(site.home), *mlflow.list_experiments()}):
         folder = experiment_folder(name)
         try:
-            table_spec = expand_experiment(recall_experiment(name, profile), profile)
+            table_spec = expand_experiment(_recall_as_last_run(name, profile, site), profile)
         except OSError as error:
             warn(f"{error}; {name} was not sent to MLflow")
             continue
@@ -102,7 +104,18 @@ def sync_home(site: Site, warn: Say = print_notice) -> int:
         if results.list_records(table_spec.runs()):
             _sync(mlflow, [table_spec], results, site, warn)
             send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
+        elif results.list_records(list_keys(read_index(site.home, profile, name))):
+            warn(f"{name} ({profile}) was not sent to MLflow, because its runs have other settings than it has now")
     return mlflow.rows_sent
+
+
+def _recall_as_last_run(name: str, profile: str, site: Site) -> Experiment:
+    """Return an experiment. A table of the papers has the precision of its last command, unless one is chosen now."""
+    experiment = recall_experiment(name, profile)
+    entries = [entry for entry in read_history(site.home, name) if entry.profile == profile]
+    if experiment.is_packaged and entries:
+        return replace(experiment, precision=choose_precision(entries[0].precision))
+    return experiment
 
 
 def update_mlflow(site: Site, removed: Sequence[tuple[str, str]] = ()) -> None:

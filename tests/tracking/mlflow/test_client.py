@@ -25,6 +25,7 @@ from harness.specs.kinds import parse_spec
 from harness.study.mlflow_sync import ROWS_PER_POLL, BackgroundSync
 from harness.study.names import save_study
 from harness.study.study import Study
+from harness.tracking.history import add_to_history
 from harness.tracking.mlflow.client import FILES_ROW, Mlflow
 from harness.tracking.mlflow.sqlite_file import ARTIFACTS_FOLDER
 from harness.tracking.records import SYSTEM_METRICS_FILE, MetricLog, Record, RunsFolder
@@ -265,6 +266,24 @@ def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     by_key = {row.data.params["encoder_key"]: row.info.status for row in find_runs(site)}
     statuses = [by_key[cell_seed.encoder_key] for cell_seed in cell_seeds]
     assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
+
+
+def test_a_float16_table_is_sent_without_naming_its_precision_again(
+    site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setenv("HARNESS_PRECISION", "float16")
+        (table_spec,) = Study("5b", profile="imagenet", seeds=1).resolved.table_specs
+    add_to_index(site.home, table_spec)
+    cell_seed = table_spec.cell_seeds[0]
+    write_run(site.store, cell_seed.encoder)
+    assert main(SYNC) == 0
+    assert mentions(capsys.readouterr().err, "table5b"), "without its history, the table is at least named"
+
+    add_to_history(site.home, table_spec, "harness run 5b")
+    assert main(SYNC) == 0
+    (row,) = find_runs(site, "table5b (imagenet)")
+    assert row.data.params["encoder_key"] == cell_seed.encoder_key
 
 
 def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
