@@ -12,7 +12,7 @@ from harness.tracking.records import RunsFolder
 from tests.support.mlflow_page import list_shown_runs
 
 Place = tuple[str, str, int]  # key, metric, step
-Point = tuple[str, str, int, int, str]  # key, metric, step, time, value
+Point = tuple[str, str, int, int, str]  # key, metric, step, time, and the float as a text, so that NaN equals NaN
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ def _list_reported_points(runs: RunsFolder, key: str) -> Iterator[Point]:
     lines = path.read_text().split("\n")[:-1] if path.exists() else []
     for line in map(json.loads, lines):
         for name, value in line.get("metrics", {}).items():
-            yield key, shown_name(name), line["step"], line["time_unix_ms"], repr(value)
+            yield key, shown_name(name), line["step"], line["time_unix_ms"], repr(float(value))
 
 
 def _list_scores(runs: RunsFolder, key: str) -> Iterator[Point]:
