@@ -241,4 +241,4 @@ def _find_leftovers(store: RunsFolder, key: str, record: Record | None) -> Itera
     if record is not None and record.state in FINISHED_STATES:
         for path in sorted({last_attempt / CHECKPOINTS_FOLDER, *folder.glob(f"attempt-*/{CHECKPOINTS_FOLDER}")}):
             if path.is_dir():
-                yield measure_garbage(path, "checkpoints of a finished run")
+                yield measure_garbage(path, f"the run is {record.state}")
