@@ -105,7 +105,7 @@ def sync_home(site: Site, warn: Say = print_notice) -> int:
             _sync(mlflow, [table_spec], results, site, warn)
             send_files([table_spec], [*list_folder(folder), *list_folder(folder / SUPPORTING_FOLDER)], site)
         elif results.list_records(list_keys(read_index(site.home, profile, name))):
-            warn(f"{name} ({profile}) was not sent to MLflow, because its runs have other settings than it has now")
+            print_notice(f"{name} ({profile}) was not sent to MLflow, because its settings have changed since its runs")
     return mlflow.rows_sent
 
 
