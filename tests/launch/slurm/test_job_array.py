@@ -100,7 +100,7 @@ def test_an_idle_job_leaves_unless_a_run_comes_back(plan: Plan, join: Joining) -
     [
         ({"target": "5b"}, True),
         ({"target": "byol", "evaluate": ["linear", "knn"]}, True),
-        ({"target": "3"}, False),
+        ({"target": "3", "cell": "finetune_byol_food101"}, False),
         ({"target": ["byol", "simclr"], "over": {"lr": "log:0.02:2"}, "trials": 2}, False),
     ],
 )
@@ -108,7 +108,7 @@ def test_an_idle_job_stays_for_fine_tunings_and_final_runs(
     options: dict[str, Any], leaves: bool, join: Joining
 ) -> None:
     changes = {name: value for name, value in options.items() if name != "target"}
-    plan = Study(options["target"], profile="imagenet", **changes).plan().plan
+    plan = Study(options["target"], profile="imagenet", seeds=1, **changes).plan().plan
     busy, idle = join(plan), join(plan)
     take_ready(busy)
     assert (take_ready(idle), idle.is_left_to_peers()) == ([], leaves)
