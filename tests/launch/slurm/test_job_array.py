@@ -100,7 +100,7 @@ def test_an_idle_job_leaves_unless_a_run_comes_back(plan: Plan, join: Joining) -
     [
         ({"target": "5b"}, True),
         ({"target": "byol", "evaluate": ["linear", "knn"]}, True),
-        ({"target": "3", "cell": "finetune_byol_food101"}, False),
+        ({"target": "3", "cell": "finetune_byol_*"}, False),
         ({"target": ["byol", "simclr"], "over": {"lr": "log:0.02:2"}, "trials": 2}, False),
     ],
 )
