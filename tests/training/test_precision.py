@@ -2,7 +2,9 @@
 
 import copy
 import math
-import resource
+import platform
+import subprocess
+import sys
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -111,15 +113,31 @@ def test_a_gpu_without_bfloat16_is_refused(monkeypatch: pytest.MonkeyPatch) -> N
         prepare_device("bfloat16", torch.device("cuda", 0))
 
 
-def test_a_cpu_keeps_freed_memory() -> None:
-    """Check that freed memory is reused: the system would otherwise clear 4,000 pages for every 16 MB tensor."""
-    prepare_device("float32", CPU)
-    cleared = []
-    for _ in range(40):  # the allocator needs some iterations to settle
+COUNT_PAGE_FAULTS = """
+import resource, torch
+from harness.training.precision import prepare_device
+
+def count_fewest_faults():
+    counts = []
+    for _ in range(20):  # the allocator needs some iterations to settle
         before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-        torch.ones(4_000_000)
-        cleared.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
-    assert sum(cleared[20:]) < 4_000
+        torch.ones(10_000_000)  # above 32 MB, glibc returns every block to the system by default
+        counts.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+    return min(counts)
+
+print(count_fewest_faults())
+prepare_device("float32", torch.device("cpu"))
+print(count_fewest_faults())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other C libraries are left unchanged")
+def test_a_cpu_keeps_freed_memory() -> None:
+    """Check in a new process, whose heap no other test has shaped, that the system need not clear new pages."""
+    printed = subprocess.check_output([sys.executable, "-c", COUNT_PAGE_FAULTS], text=True)
+    by_default, prepared = map(int, printed.split())
+    assert prepared < by_default / 10
 
 
 LARS = pretrain_spec(BYOL, precision="float16")
