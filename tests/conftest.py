@@ -6,6 +6,7 @@ import errno
 import gc
 import importlib.util
 import os
+import pkgutil
 import shutil
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -19,6 +20,7 @@ import torch
 from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
+from harness import commands
 from harness.config.expansion.expand import expand_table
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.site_settings import SITE_VARIABLES
@@ -64,6 +66,9 @@ settings.load_profile("repeatable")
 # Hypothesis also draws constants from all modules of the project that happen to be imported. Its examples would then
 # depend on which tests a worker has run before, and it has no setting against that.
 providers.is_local_module_file = lambda _: False
+# A command's module is imported on first use. If a test had replaced a function then, it would keep the replacement.
+for _command in pkgutil.iter_modules(commands.__path__, f"{commands.__name__}."):
+    importlib.import_module(_command.name)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -341,13 +346,33 @@ def _forget_datasets_of_test() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def _restore_site_variables() -> Iterator[None]:
-    """Undo what options such as `--submit` set in the environment of a command that runs in the test's process."""
-    before = {name: os.environ[name] for name in SITE_VARIABLES.values() if name in os.environ}
+def _restore_variables() -> Iterator[None]:
+    """Undo what options such as `--submit` set in the environment of a command that runs in the test's process.
+
+    Other variables stay, because a module sets them only when it is first imported.
+    """
+
+    def read_variables() -> dict[str, str]:
+        names = [name for name in os.environ if name.startswith("HARNESS_") or name in SITE_VARIABLES.values()]
+        return {name: os.environ[name] for name in names}
+
+    before = read_variables()
     yield
-    for name in SITE_VARIABLES.values():
-        os.environ.pop(name, None)
+    for name in read_variables():
+        del os.environ[name]
     os.environ.update(before)
+
+
+@pytest.fixture(autouse=True)
+def _restore_torch() -> Iterator[None]:
+    """Give every test the same random numbers, and undo the settings that a run applies to its whole process."""
+    torch.default_generator.manual_seed(0)
+    threads = torch.get_num_threads()
+    cuda, cudnn = torch.backends.cuda, torch.backends.cudnn
+    flags = cuda.matmul.allow_tf32, cudnn.allow_tf32, cudnn.benchmark
+    yield
+    torch.set_num_threads(threads)
+    cuda.matmul.allow_tf32, cudnn.allow_tf32, cudnn.benchmark = flags
 
 
 @pytest.fixture

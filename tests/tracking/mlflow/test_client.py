@@ -655,9 +655,10 @@ def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monk
 
     monkeypatch.setattr(Mlflow, "send_rows", hang)
     monkeypatch.setattr("harness.study.mlflow_sync.STOP_TIMEOUT_S", 0.0)
+    before = set(threading.enumerate())
     with BackgroundSync(site, harness.Study("rates").plan().plan, keys, every_seconds=0.001):
         assert hangs.wait(60)
-        (thread,) = (one for one in threading.enumerate() if one.name == "sync")
+        (thread,) = (one for one in set(threading.enumerate()) - before if one.name == "sync")
     answers.set()
     thread.join()
     assert answered == [True], "the second row is left to the report"

@@ -290,8 +290,10 @@ def test_a_locked_store_holds_up_no_table(store: str, monkeypatch: pytest.Monkey
     with closing(sqlite3.connect(store.removeprefix("sqlite:///"), isolation_level=None)) as other:
         other.execute("BEGIN EXCLUSIVE")
         table = harness.Study("rates").report().tables["rates"]
-        (waiting,) = (thread for thread in threading.enumerate() if thread.name == "report")
-    waiting.join()
+        waiting = [thread for thread in threading.enumerate() if thread.name == "report"]
+    assert waiting
+    for thread in waiting:  # that of the first report may not have exited yet
+        thread.join()
     assert table.numbers[first.cell_id, VALID_TOP1].values == {0: 97.4}
 
 
