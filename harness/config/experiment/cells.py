@@ -22,7 +22,7 @@ from harness.config.experiment.definition import (
     find_recipe,
     is_method_file,
 )
-from harness.config.find_files import USUAL_EVALUATIONS, is_file_name, short_name
+from harness.config.find_files import USUAL_EVALUATIONS, is_file_name, read_with_bases, short_name
 from harness.config.place import Place
 from harness.config.settings.layers import DATASET, Assignment, Layer
 from harness.config.settings.method_settings import read_method_settings
@@ -181,6 +181,11 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
         method = read_method_settings(Path(entry.method))
         if fixed := method.fixed.keys() & {*entry.set, *combination} - {*method.unused}:
             raise experiment.error(f"{key}.set.{min(fixed)}", f"is fixed by {method.file} and cannot be set here")
+    elif entry.method and key.startswith("cells") and (entry.recipe or is_file_name(recipe)):
+        *_, root = read_with_bases("recipes", recipe, experiment.where(recipe_key))
+        if entry.method not in (recipe, root, root.partition("_")[0]):
+            problem = f"{short_name(recipe)} does not extend {entry.method}"
+            raise experiment.error(f"{key}.method", f"{problem}; give this cell its own `recipe` instead of a method")
     elif entry.method and entry.method != recipe:
         recipe = find_recipe(entry.method, like=recipe if experiment.table else "")
         recipe_key = f"{key}.method"
