@@ -258,7 +258,7 @@ def test_an_override_wins_over_a_file_and_a_file_over_the_one_it_extends() -> No
     write("child.yaml", "batch_size: 60\naugmentations: moco", "parent.yaml")
     spec = first("child.yaml", set={"epochs": 40}).encoder
     assert (spec.schedule.epochs, spec.schedule.warmup_epochs, spec.bn_batch_size) == (40, 30, 60)
-    assert spec.data.views == first(BYOL, set={"augmentations": "moco", "hue": 0.3}).encoder.data.views
+    assert spec.data.views == first(BYOL, set={"augmentations": "moco"}).encoder.data.views
     with raises_naming(ConfigError, "parent.yaml:3", "--set", "schedule.warmup_epochs", 30, 4):
         first("child.yaml", set={"epochs": 4})
 
@@ -358,9 +358,9 @@ def test_another_comparison_warns_if_the_training_lengths_differ() -> None:
     assert not mentions(read_notes(method=rows, grid={"epochs": [5, 6]}), "SimCLR")
 
 
-def test_an_override_that_makes_cells_identical_gets_a_warning() -> None:
-    assert mentions(read_notes("5a", set={"tau": 0.9}), "objective.tau_base", "constant", "tau_0.99")
-    assert not mentions(read_notes("5a", set={"epochs": 5}), "tau_0.99")
+def test_the_plan_says_if_an_override_replaces_the_value_of_a_cell() -> None:
+    assert mentions(read_notes("raft3", set={"epochs": 5}), "schedule.epochs", "rand_baseline_lp")
+    assert not mentions(read_notes("5a", set={"epochs": 5}), "schedule.epochs")
 
 
 @pytest.mark.parametrize(

@@ -2,13 +2,11 @@
 
 import json
 import shutil
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
 from harness.core.errors import ConfigError
@@ -57,44 +55,60 @@ def summarize(*targets: str, **options: Any) -> list[str]:
 # Presets of augmentations
 
 
-@pytest.mark.parametrize("place", ["set", "recipe"])
-@pytest.mark.parametrize("route", ["grid", "paired", "cells"])
-def test_an_augmentation_that_a_compared_preset_removes_stays_removed(place: str, route: str) -> None:
-    recipe = write("recipe.yaml", extends="byol", **(JITTER if place == "recipe" else {}))
+def write_presets(route: str, **values: Any) -> str:
+    """Write an experiment that compares presets, on a recipe with these values."""
     rows: Any = {"augmentations": PRESETS}
     if route == "cells":
         rows = [{"id": "{augmentations}", "grid": rows}]
-    file = write("mine.yaml", recipe=recipe, **{route: rows})
-    options = {"set": JITTER} if place == "set" else {}
-    assert list(read_views(expand(file, **options), "color_jitter_prob").values()) == [[0.5, 0.5], [0, 0], [0, 0]]
-    assert any(
-        mentions(line.replace("crop only", "crop_only"), *JITTER, "crop_only") for line in summarize(file, **options)
-    )
+    return write("mine.yaml", recipe=write("recipe.yaml", extends="byol", **values), **{route: rows})
+
+
+@pytest.mark.parametrize("route", ["grid", "paired", "cells"])
+def test_compared_presets_replace_the_values_of_a_recipe_and_say_so(route: str) -> None:
+    file = write_presets(route, blur_prob=0)
+    assert list(read_views(expand(file), "blur_prob").values()) == [[1, 0.1], [1, 0.1], [0, 0]]
+    assert any(mentions(line, "data.views.first.blur_prob", "recipe.yaml") for line in summarize(file))
+
+
+@pytest.mark.parametrize("route", ["grid", "paired", "cells"])
+def test_an_override_is_refused_only_if_the_compared_presets_differ_in_it(route: str) -> None:
+    file = write_presets(route)
+    with raises_naming(ConfigError, "--set", "data.views.first.color_jitter_prob"):
+        expand(file, set=JITTER)
+    crops = read_views(expand(file, set={"crop_scale": [0.9, 1.0]}), "crop_scale")
+    assert list(crops.values()) == [[(0.9, 1.0)] * 2] * 3
+
+
+@pytest.mark.parametrize(
+    ("table", "options", "setting"),
+    [
+        ("5a", {"set": {"tau": 0.9}}, "objective.tau_base"),
+        ("5a", {"grid": {"tau": [0.5, 0.9]}}, "objective.tau_base"),
+        ("7", {"set": {"evaluate.logit_clip": 20.0}}, "evaluate.logit_clip"),
+        ("13", {"data": "cifar10"}, "data.dataset"),
+        ("16", {"set": {"batch_size": 1024}, "profile": "imagenet"}, "schedule.bn_batch_size"),
+        ("17", {"set": {"blur_prob": 0.3}}, "data.views.first.blur_prob"),
+        ("3", {"evaluate_on": "pets"}, "evaluate.data.dataset"),
+    ],
+)
+def test_no_override_falsifies_the_labels_of_a_table(table: str, options: dict[str, Any], setting: str) -> None:
+    with raises_naming(ConfigError, setting):
+        expand(table, **options)
+
+
+def test_an_override_applies_to_cells_that_state_it_but_do_not_compare_it() -> None:
+    specs = read_specs(expand("5b", set={"temperature": 0.3})).values()
+    assert {spec.objective.temperature for spec in specs if spec.objective.beta} == {0.3}
+    assert {spec.schedule.epochs for spec in read_specs(expand("raft3", set={"epochs": 2})).values()} == {2}
 
 
 @pytest.mark.slow
-def test_table_17_keeps_its_ablations_in_every_row() -> None:
-    values = JITTER | {"further.local.color_jitter_prob": 0.5, "first.blur_prob": 0.3, "solarize_prob": 0.4}
-    table = expand("17", method="dino", set=values)
-    jitter = read_views(table, "color_jitter_prob")
+def test_table_17_keeps_its_ablations_beside_an_override() -> None:
+    table = expand("17", method="dino", set={"hue": 0.3})
+    hue = read_views(table, "hue")
     for row, views in (("byol", 2), ("simclr", 2), ("custom.dino", 3)):
-        assert jitter[f"{row}_baseline"] == jitter[f"{row}_remove_grayscale"] == [0.5] * views
-        assert jitter[f"{row}_remove_color"] == jitter[f"{row}_crop_only"] == [0] * views
-    solarize = read_views(table, "solarize_prob")
-    assert (solarize["byol_remove_solarize_in_t_prime"], solarize["byol_crop_only"]) == ([0.4, 0], [0, 0])
-    symmetric = read_specs(table)["byol_symmetric_blur_and_solarize"].data.views
-    assert symmetric.first == symmetric.second
-
-
-def test_the_summary_says_if_a_preset_removes_an_augmentation_from_one_view() -> None:
-    options = {"set": {"blur_prob": 0.3}, "grid": {"augmentations": ["byol", "remove_blur_in_t_prime"]}}
-    assert list(read_views(expand("byol", **options), "blur_prob").values()) == [[0.3, 0.3], [0.3, 0]]
-    assert any(mentions(line, "second.blur_prob") for line in summarize("byol", **options))
-
-
-def test_only_crops_means_no_randaugment() -> None:
-    table = expand("byol", set={"operations": 2}, grid={"augmentations": ["byol", "crop_only"]})
-    assert list(read_views(table, "operations").values()) == [[2, 2], [0, 0]]
+        assert hue[f"{row}_baseline"] == hue[f"{row}_remove_grayscale"] == [0.3] * views
+        assert hue[f"{row}_remove_color"] == hue[f"{row}_crop_only"] == [0] * views
 
 
 def test_a_value_changes_a_preset_that_is_not_compared() -> None:
@@ -103,22 +117,21 @@ def test_a_value_changes_a_preset_that_is_not_compared() -> None:
     assert read_views(expand(file), *JITTER) == {"own": [0.5, 0.5]}
 
 
-def test_a_preset_for_all_cells_keeps_the_values_of_each_cell() -> None:
+def test_a_preset_for_all_cells_cannot_erase_what_they_compare() -> None:
     file = write("mine.yaml", cells=[{"id": "usual"}, {"id": "no_blur", "set": {"blur_prob": 0}}])
-    blur = read_views(expand(file, set={"augmentations": "simclr"}), "blur_prob")
-    assert blur == {"usual": [0.5, 0.5], "no_blur": [0, 0]}
+    with raises_naming(ConfigError, "--set", "data.views.first.blur_prob", "usual", "no_blur"):
+        expand(file, set={"augmentations": "simclr"})
 
 
-def test_a_value_that_every_preset_removes_is_refused_but_not_for_the_winner_of_a_search() -> None:
-    with raises_naming(ConfigError, "--set", *JITTER, "preset"):
-        expand("byol", set=JITTER, grid={"augmentations": PRESETS[1:]})
-    trials = expand("byol", set=JITTER, grid={"augmentations": PRESETS})
-    best = replace(trials.experiment, grid={}, row_combinations={"byol": ({"data.views": "crop_only"},)})
-    assert read_specs(expand_experiment(best, "laptop"))["byol"] == read_specs(trials)["byol-viewscrop_only"]
+def test_a_setting_without_a_view_applies_to_local_crops_except_their_scale() -> None:
+    assert read_views(expand("dino", set={"color_jitter_prob": 0}), "color_jitter_prob") == {"dino": [0, 0, 0]}
+    options = {"set": {"crop_scale": [0.9, 1.0]}, "profile": "imagenet"}
+    assert read_views(expand("dino", **options), "crop_scale") == {"dino": [(0.9, 1), (0.9, 1), (0.05, 0.14)]}
+    assert any(mentions(line, "further.local.crop_scale") for line in summarize("dino", **options))
 
 
 def test_a_caption_has_the_value_of_the_rows_that_apply_it() -> None:
-    study = Study("byol", set={"first.color_jitter_prob": 0.5}, grid={"augmentations": ["crop_only", "byol"]})
+    study = Study("byol", set={"first.brightness": 0.5}, grid={"augmentations": ["crop_only", "byol"]})
     (layout,) = study.resolved.layouts.values()
     assert "0.5" in layout.caption
 
@@ -202,7 +215,7 @@ def test_the_profile_is_not_blamed_for_a_setting_that_follows_an_override() -> N
 
 # Values for all cells
 
-CELLS = [{"id": "usual"}, {"id": "fast", "set": {"lr": 0.9}}]
+CELLS = [{"id": "usual", "set": {"lr": 0.9}}, {"id": "no_decay", "set": {"lr": 0.9, "wd": 0}}]
 
 
 @pytest.mark.parametrize(
@@ -222,7 +235,7 @@ def test_a_file_that_replaces_the_value_of_its_own_cell_is_refused(
     cells = [{"id": "usual"}, {"id": "own", **cell}]
     with raises_naming(ConfigError, "mine.yaml:1", "own", setting):
         expand(write("mine.yaml", cells=cells, **everywhere))
-    with raises_naming(ConfigError, "mine.yaml:1", "base.yaml:1", setting):
+    with raises_naming(ConfigError, "base.yaml:1", "own", setting):
         expand(write("mine.yaml", extends=write("base.yaml", recipe="byol", **everywhere), cells=cells))
 
 
@@ -237,7 +250,7 @@ def test_an_override_beats_a_cell_in_every_copy_of_the_saved_experiment(workspac
         return set(workspace.show(target, **options).frame.query("cell != 'untrained'")["encoder_key"])
 
     workspace.do(f"run {write('mine.yaml', cells=CELLS)} --set lr=0.5 --name saved")
-    expected = read_keys("byol", set={"lr": 0.5})
+    expected = read_keys("byol", set={"lr": 0.5}) | read_keys("byol", set={"lr": 0.5, "wd": 0})
     shutil.copy(workspace.home / "experiments/saved/experiment.yaml", "copy.yaml")
     workspace.do("export results")
     assert read_keys("saved") == read_keys("copy.yaml") == expected

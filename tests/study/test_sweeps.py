@@ -150,8 +150,10 @@ def test_bn_batch_size_follows_a_batch_size_override_unless_overridden(
     assert [(spec.global_batch_size, spec.bn_batch_size) for spec in specs] == batches
 
 
-def test_a_batch_size_override_keeps_a_smaller_bn_batch_size() -> None:
-    specs = plan_pretrainings("16", cell="byol_256", set={"schedule.batch_size": 2048}, profile="imagenet", seeds=1)
+def test_a_batch_size_override_keeps_the_bn_batch_size_of_a_cell(tmp_path: Path) -> None:
+    file = tmp_path / "mine.yaml"
+    file.write_text("cells: [{id: a, set: {bn_batch_size: 256}}]")
+    specs = plan_pretrainings(str(file), set={"schedule.batch_size": 2048}, profile="imagenet", seeds=1)
     assert [(spec.global_batch_size, spec.bn_batch_size) for spec in specs] == [(2048, 256)]
 
 

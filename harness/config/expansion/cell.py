@@ -195,7 +195,7 @@ class Effects:
 
     Attributes:
         requested: the pretraining values from the method, the user's files, the cell and the overrides.
-        overruled: the settings of the user's recipe that the cell replaces.
+        overruled: the settings of the user's recipe that the cell or a preset replaces.
         unapplied: the settings that have no effect on this cell, such as `objective.tau_base` for SimCLR.
 
     """

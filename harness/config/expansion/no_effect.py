@@ -15,7 +15,7 @@ from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.definition import DEFAULT_RECIPE, Experiment
 from harness.config.place import Place
 from harness.config.settings.layers import Assignment, Layer, select_literal
-from harness.config.settings.names import EVALUATION_VIEW, OF_BOTH_VIEWS, VIEWS
+from harness.config.settings.names import EVALUATION_VIEW, OF_BOTH_VIEWS, VIEWS, split_views
 from harness.core.errors import ConfigError
 from harness.core.text import join_words
 from harness.specs.optimizers import OPTIMIZERS
@@ -57,7 +57,7 @@ class _Check:
     def list_unapplied(self, cell: DeclaredCell, run: ResolvedRun) -> list[str]:
         """Return the settings that the user has requested, but that have no effect on one run of a cell."""
         stack = run.merged.stack
-        for name, _, assignment in _list_values(stack.overruled):  # a notice says that the table replaces it
+        for name, _, assignment in _list_values(stack.overruled):  # a later layer may replace any value
             self._useful.add((stack.prefix + name, assignment.where))
 
         unapplied = []
@@ -67,8 +67,6 @@ class _Check:
             reason = _explain(cell, run, parts, self._resolver)
             if not reason:
                 self._useful.add(value)
-                # a preset may still remove it from one of the two views
-                unapplied += [stack.prefix + part for part in parts if part in stack.ignored]
                 continue
             if not is_of_cell and not _explain_in_own_context(cell, run, parts, self._resolver):
                 self._useful.add(value)
@@ -94,12 +92,14 @@ def _describe_effects(pretraining: ResolvedRun | None, unapplied: tuple[str, ...
 
 
 def _list_values(layer: Layer) -> Iterator[tuple[str, Sequence[str], Assignment]]:
-    """Yield each value with its name and its single settings. A value for both views needs to affect only one."""
+    """Yield each value with its name and its single settings. A value for all views needs to affect only one."""
     single = dict(layer)
     for name, (first, second) in OF_BOTH_VIEWS.items():
         if first in single and single[first] == single.get(second):
-            del single[second]
-            yield name, (first, second), single.pop(first)
+            value = single[first]
+            parts = [part for part in split_views({name: value}, earlier=single) if single.get(part) == value]
+            single = {other: single[other] for other in single if other not in parts}
+            yield name, parts, value
     for name, assignment in single.items():
         yield name, (name,), assignment
 

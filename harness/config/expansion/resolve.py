@@ -10,7 +10,7 @@ from dataclasses import asdict, fields, replace
 from functools import cache
 from typing import Any, NamedTuple
 
-from harness.config.expansion.scaling import BASE_LR, OPTIMIZER, Scaling, apply_rule, scale_settings
+from harness.config.expansion.scaling import Scaling, apply_rule, scale_settings
 from harness.config.expansion.stack import TRANSFORM, Stack, StackReader, find_spec_class
 from harness.config.experiment.backbones import describe_backbone
 from harness.config.experiment.cells import DeclaredCell
@@ -19,9 +19,11 @@ from harness.config.experiment.encoders import read_description
 from harness.config.find_files import experiment_file_names, read_with_bases
 from harness.config.place import Place
 from harness.config.settings.layers import (
+    BASE_LR,
     BN_BATCH_SIZE,
     DATASET,
     IMAGE_SIZE,
+    OPTIMIZER,
     WARMUP,
     Assignment,
     Layer,
@@ -98,7 +100,7 @@ class Resolver:
 
     def __init__(self, experiment: Experiment, profile: Profile) -> None:
         self.profile = profile
-        self._reader = StackReader(experiment)
+        self.reader = StackReader(experiment)
         self._precision = experiment.precision
         self._runs: dict[str, ResolvedRun] = {}
 
@@ -128,7 +130,7 @@ class Resolver:
     def _resolve_imported(self, cell: DeclaredCell, profile: Profile) -> ResolvedCell:
         """Evaluate an imported encoder on the dataset of the trained rows, but at its own image size."""
         described = read_description(cell.imported or "", cell.recipe_where.text)
-        stack = self._reader.stack_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
+        stack = self.reader.stack_pretraining(replace(cell, recipe=cell.recipe or RECIPE_FOR_IMPORTED))
         recipe = _merge_values(stack, profile, {})
         of_encoder = {}
         if profile is _PAPER_SCALE:
@@ -147,12 +149,12 @@ class Resolver:
         custom = cell.custom
         if custom and custom.taken_from_byol:  # the profile may have other rules for the row's recipe than for BYOL's
             byols = replace(cell, recipe=custom.byol_recipe, overrides={})
-            byol = _merge_values(self._reader.stack_pretraining(byols), profile, {})
+            byol = _merge_values(self.reader.stack_pretraining(byols), profile, {})
             from_byol = {name: byol.settings[name] for name in custom.taken_from_byol}
             cell = replace(cell, changes={name: byol.paper[name] for name in from_byol} | cell.changes)
         key = _identify(cell, "", profile is _PAPER_SCALE, cell.recipe, from_byol)
         if key not in self._runs:
-            stack = self._reader.stack_pretraining(cell)
+            stack = self.reader.stack_pretraining(cell)
             # Literal values may be valid only at the profile's scale, and an untrained cell lacks the values of a grid.
             is_complete = not (cell.untrained or (profile is _PAPER_SCALE and stack.literal))
             self._runs[key] = _build_pretraining(
@@ -176,7 +178,7 @@ class Resolver:
         inherited = [dataset, unscaled, of_encoder, image_size, style]
         key = _identify(cell, EVALUATION_PREFIX, profile is _PAPER_SCALE, cell.evaluation_name, inherited)
         if key not in self._runs:
-            stack = self._reader.stack_evaluation(cell, of_encoder | {DATASET: unscaled})
+            stack = self.reader.stack_evaluation(cell, of_encoder | {DATASET: unscaled})
             # the profile may replace the pretraining dataset by another rule than a transfer dataset of that name
             inherits = overlay(stack.layers)[DATASET] == unscaled
             merged = _merge_values(stack, profile, {DATASET: dataset} if inherits else {})
@@ -189,7 +191,7 @@ def _identify(cell: DeclaredCell, prefix: str, *others: object) -> str:
     """Return a text that is equal for cells with the same pretraining, or with the same evaluation."""
     values = [*cell.changes.items(), *cell.overrides.items()]
     own = [(name, *assignment) for name, assignment in values if name.startswith(EVALUATION_PREFIX) == bool(prefix)]
-    return repr((prefix, own, cell.method, cell.preset, cell.untrained, sorted(cell.left_out), others))
+    return repr((prefix, own, cell.method, cell.untrained, sorted(cell.left_out), others))
 
 
 def _merge_values(stack: Stack, profile: Profile, of_other_run: Layer) -> MergedValues:
@@ -204,9 +206,6 @@ def _merge_values(stack: Stack, profile: Profile, of_other_run: Layer) -> Merged
     scaled = merge(paper, scaling.values, of_other_run)
     # a cell that ablates a dependent setting must keep its value, or its label would be wrong
     ablated = {name: scaled[name] for name in (BN_BATCH_SIZE, WARMUP) if name in stack.of_cell and name in scaled}
-    match list_values(ablated | stack.literal):
-        case {"schedule.bn_batch_size": int(part), "schedule.batch_size": int(size)} if part > size:
-            ablated.pop(BN_BATCH_SIZE, None)  # the other rows of Table 16 stay usable with a smaller batch
     return MergedValues(stack, paper, scaling, merge(scaled, ablated | stack.literal))
 
 

@@ -4,14 +4,18 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness.config.expansion.descriptions import describe_training, describe_tuning, describe_unapplied_settings
+from harness.config.expansion.descriptions import (
+    abbreviate,
+    describe_training,
+    describe_tuning,
+    describe_unapplied_settings,
+)
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.labels import title_dataset, title_row
 from harness.config.find_files import is_file_name
-from harness.config.settings.layers import overlay, select_literal
-from harness.config.settings.names import FURTHER_VIEWS, VIEWS
-from harness.config.settings.views import read_preset, read_views
+from harness.config.settings.layers import select_literal
+from harness.config.settings.names import CROP_SCALE, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, split_views
+from harness.config.settings.views import read_views
 from harness.core.formulas import to_plain_text
 from harness.core.text import escape_controls, join_words, pluralize
 
@@ -22,9 +26,9 @@ def list_scale_notices(table_spec: TableSpec) -> list[str]:
     notices = [
         *_describe_unscaled(table_spec),
         *_describe_overruled(table_spec),
-        *_describe_changed_views(table_spec),
+        *_describe_overridden_cells(table_spec),
         *describe_unapplied_settings(table_spec, in_users_words=True),
-        *_describe_merged_cells(table_spec),
+        *_describe_kept_crops(table_spec),
         *_describe_dropped_crops(table_spec),
         *describe_unequal_lengths(table_spec),
         *_describe_unequal_tuning(table_spec),
@@ -46,49 +50,46 @@ def _describe_unscaled(table_spec: TableSpec) -> Iterator[str]:
         )
         method = cell.declared.method
         in_file = select_literal(cell.effects.requested).keys() - cell.declared.overrides.keys()
-        if method and (replaced := [name for name in method.recipe if name in in_file]):
+        if method and (replaced := [name for name in split_views(method.recipe) if name in in_file]):
             yield f"{file} overrides {join_words(replaced)} in the recipe of {method.name}."
 
 
 def _describe_overruled(table_spec: TableSpec) -> Iterator[str]:
-    """Say which values in the user's recipes one of the paper's tables replaces."""
-    if not table_spec.experiment.table:
-        return
+    """Say which values in the user's files a cell or a preset replaces."""
     settings_by_row = defaultdict[str, list[str]](list)
     for cell in table_spec.all_cells:
         if custom := cell.declared.custom:
             settings_by_row[custom.label] += custom.overruled
         else:
             settings_by_row[Path(cell.declared.recipe).name] += cell.effects.overruled
+    if dropped := table_spec.experiment.origin.dropped:
+        yield f"A later statement overrides {join_words(dropped)} in the experiment's file."
+    subject = "The table" if table_spec.experiment.cells else "A later preset"
     for row, settings in settings_by_row.items():
         if settings:
-            yield f"The table overrides {join_words(dict.fromkeys(settings))} in the recipe of {row}."
+            yield f"{subject} overrides {join_words(dict.fromkeys(settings))} in the recipe of {row}."
 
 
-def _describe_changed_views(table_spec: TableSpec) -> Iterator[str]:
-    """Say where a single value replaces a value in the user's views file."""
+def _describe_overridden_cells(table_spec: TableSpec) -> Iterator[str]:
+    """Say which values of the cells an override replaces. It is refused if the cells compare these values."""
+    rows_by_override = defaultdict[str, list[str]](list)
     for cell in table_spec.all_cells:
-        requested = cell.effects.requested
-        views = requested.get(VIEWS)
-        if not (views and is_file_name(views.value)):
-            continue
-        for name, in_file in overlay(read_preset(views.value, views.where.text)).items():
-            used = requested.get(name, in_file)
-            if in_file.is_literal and used.value != in_file.value:
-                yield f"{used.where} overrides {name.rpartition('.')[2]} in {in_file.where}."
+        changes = cell.declared.changes
+        for setting, override in cell.declared.overrides.items():
+            if setting in changes and changes[setting].value != override.value:
+                rows_by_override[f"{override.where} overrides {setting}"].append(cell.row)
+    for override, rows in rows_by_override.items():
+        yield f"{override} in the cell {abbreviate(dict.fromkeys(rows))}."
 
 
-def _describe_merged_cells(table_spec: TableSpec) -> Iterator[str]:
-    """Warn if an override replaces the only values in which some cells differ."""
-    cells_by_run = defaultdict[str, list[DeclaredCell]](list)
-    for cell in table_spec.cells:
-        cells_by_run[cell.seeds[0].evaluation_key].append(cell.declared)
-    for cells in cells_by_run.values():
-        for setting in cells[0].overrides:
-            changes = [cell.changes.get(setting) for cell in cells]
-            if len({repr(change and change.value) for change in changes}) > 1:
-                names = join_words(cell.id for cell in cells)
-                yield f"Warning: overriding {setting} makes the cells {names} identical."
+def _describe_kept_crops(table_spec: TableSpec) -> Iterator[str]:
+    """Say that a crop scale for both main views does not apply to the local crops."""
+    for cell in table_spec.all_cells:
+        of_user = select_literal(cell.effects.requested)
+        if cell.pretraining and set(OF_BOTH_VIEWS[CROP_SCALE]) <= of_user.keys():
+            for group in cell.pretraining.data.views.further:
+                if f"{FURTHER_VIEWS}.{group}.crop_scale" not in of_user:
+                    yield f"crop_scale applies only to the two main views; the others have further.{group}.crop_scale."
 
 
 def _describe_dropped_crops(table_spec: TableSpec) -> Iterator[str]:

@@ -7,15 +7,12 @@ from typing import Any, NamedTuple
 
 from harness.config.expansion.stack import Stack
 from harness.config.place import Place
-from harness.config.settings.layers import DATASET, EPOCHS, WARMUP, Assignment, Layer, list_values
+from harness.config.settings.layers import BASE_LR, DATASET, EPOCHS, OPTIMIZER, WARMUP, Assignment, Layer, list_values
 from harness.config.settings.profile import IS_TOY, LENGTH_RULES, Profile
 from harness.core.errors import ConfigError
 from harness.specs.datasets import is_public, original_facts
 from harness.specs.optimizers import find_algorithm
 from harness.specs.pretraining_checks import ENCODER_NAMES
-
-BASE_LR = "optimizer.base_lr"
-OPTIMIZER = "optimizer.name"
 
 
 class Scaling(NamedTuple):

@@ -1,7 +1,6 @@
 """Stack the layers of a run: built-in files, the method, the user's files, the cell, and the overrides."""
 
-import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, fields
 from functools import cache, cached_property, partial
 from pathlib import Path
@@ -23,10 +22,17 @@ from harness.config.settings.layers import (
     select_literal,
     spell_out,
 )
-from harness.config.settings.names import ENCODER_SETTINGS, EVALUATION_PREFIX, FURTHER_VIEWS, VIEWS, suggest_settings
+from harness.config.settings.names import (
+    ENCODER_SETTINGS,
+    EVALUATION_PREFIX,
+    FURTHER_VIEWS,
+    VIEWS,
+    split_views,
+    suggest_settings,
+)
 from harness.config.settings.recipes import read_kind, read_layers
 from harness.config.settings.scope import Scope
-from harness.config.settings.views import insert_presets, list_ablated, read_preset
+from harness.config.settings.views import read_preset, spell_out_views
 from harness.core.custom_code import is_saved_copy
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
@@ -41,7 +47,6 @@ from harness.specs.views import FurtherViews
 
 TRANSFORM = f"{VIEWS}.transform"
 BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # the only evaluations that a method may modify
-_REMOVED = "every compared preset removes this augmentation; leave it out, or add a preset such as byol"
 _OF_A_GROUP = [field.name for field in fields(FurtherViews) if field.name not in list_defaults(FurtherViews)]
 
 
@@ -58,6 +63,7 @@ class Stack:
         derived: the values that a method, or a built-in file that extends the root, changes.
         requested: the values that the method, the user's files, the cell and the overrides ask for.
         of_cell: the settings that the cell or an override names.
+        overruled: the values in the user's files that a cell or a preset replaces.
         ignored: the settings in `requested` that this run does not have, each with the reason.
 
     """
@@ -71,6 +77,7 @@ class Stack:
     derived: dict[str, Any]
     requested: Layer
     of_cell: Collection[str]
+    overruled: Layer
     ignored: dict[str, str]
 
     @property
@@ -80,14 +87,6 @@ class Stack:
     @cached_property
     def literal(self) -> Layer:
         return select_literal(overlay(self.layers))
-
-    @property
-    def overruled(self) -> Layer:
-        """Return the values of the user's files that the cell replaces."""
-        written = [
-            (name, assignment) for layer in self.layers for name, assignment in layer.items() if assignment.is_literal
-        ]
-        return {name: assignment for name, assignment in written if name not in self.literal}
 
 
 class StackReader:
@@ -154,33 +153,29 @@ class StackReader:
         root, *_ = files
         built_in = [layer for file, layer in files.items() if not is_file_name(file)]
         of_files = [layer for file, layer in files.items() if is_file_name(file)]
-        changes = _select(cell.changes, kind)
-        overrides = _select(cell.overrides, kind)
-        if VIEWS in overrides:  # it must not discard the single values of the cell
-            changes[VIEWS] = overrides.pop(VIEWS)
+        of_cell = [_select(cell.changes, kind), _select(cell.overrides, kind)]
         lower = [*built_in, spell_out(given)]
-        upper = [spell_out(of_method), *self._apply_later_presets([*of_files, changes], cell), overrides]
-        layers = self._insert_presets([*lower, *upper], cell.left_out)
+        upper = [spell_out(of_method), *of_files, *of_cell]
+        layers = self._spell_out([*lower, *upper], cell.left_out)
 
         # A value of the upper layers is requested unless a later one replaces it. So are those in the user's presets.
         final = overlay(layers)
-        latest = overlay(upper)
-        requested = {name: final[name] for name, assignment in latest.items() if assignment is final.get(name)}
-        of_user = {name: final[name] for name in select_literal(final) if final[name] != given.get(name)}
-        named = {name: assignment for name, assignment in (requested | of_user).items() if name in latest}
+        named = _select_stated(final, upper)
+        literal = select_literal(final)
+        of_user = {name: literal[name] for name in literal if literal[name] != given.get(name)}
+        in_files = overlay(map(split_views, of_files))
 
-        # Stack again without the values that this run cannot take, or that would undo its preset of augmentations.
+        # Stack again without the values that this run cannot take.
         values = list_values(final)
         reasons = {name: explain_lack(name, assignment.value, values) for name, assignment in named.items()}
         ignored = {name: reason for name, reason in reasons.items() if reason}
-        ablated = self._keep_ablated(cell, {name: named[name] for name in named if name not in ignored})
-        ignored |= dict.fromkeys(ablated, _REMOVED)
         if ignored:
-            unwanted = {(name, layer[name].where) for layer in upper for name in layer.keys() & ignored}
-            layers = [*self._insert_presets([*lower, *upper], cell.left_out | unwanted), ablated]
+            stated = [_select_stated(layer, upper) for layer in layers]
+            unwanted = {(name, layer[name].where) for layer in stated for name in layer.keys() & ignored}
+            layers = self._spell_out([*lower, *upper], cell.left_out | unwanted)
 
-        base = overlay(self._insert_presets(built_in[:1]))
-        derived = merge(*self._insert_presets([*lower, upper[0]]))
+        base = overlay(self._spell_out(built_in[:1]))
+        derived = merge(*self._spell_out([*lower, upper[0]]))
         return Stack(
             kind=kind,
             root="" if is_file_name(root) else root,
@@ -191,43 +186,15 @@ class StackReader:
             derived={
                 name: assignment.value for name, assignment in derived.items() if assignment is not base.get(name)
             },
-            requested=requested | of_user,
-            of_cell=(changes | overrides).keys(),
+            requested=named | of_user,
+            of_cell=_select_stated(final, of_cell).keys(),
+            overruled={name: in_files[name] for name in in_files if name not in literal},
             ignored=ignored,
         )
 
-    def _apply_later_presets(self, layers: list[Layer], cell: DeclaredCell) -> list[Layer]:
-        """Return the layers without the values of augmentations that a later layer's preset removes.
-
-        `_keep_ablated` handles a preset that is compared with others, where such a value still applies to other rows.
-        """
-        remaining: list[Layer] = []
-        for layer in layers:
-            preset = layer.get(VIEWS)
-            if preset and isinstance(preset.value, str) and not (cell.preset and cell.preset.where == preset.where):
-                ablated = list_ablated(preset, self._read_preset).keys()
-                for position, earlier in enumerate(remaining):
-                    names = [name for name in earlier if ablated.isdisjoint([name, _name_in_first_view(name)])]
-                    remaining[position] = {name: earlier[name] for name in names}
-            remaining.append(layer)
-        return remaining
-
-    def _keep_ablated(self, cell: DeclaredCell, requested: Layer) -> Layer:
-        """Return the values of a row's preset that `requested` would replace, which would falsify its label."""
-        if cell.preset is None or not isinstance(cell.preset.value, str):
-            return {}
-        ablated = list_ablated(cell.preset, self._read_preset)
-        if cell.preset == cell.changes.get(VIEWS):  # a cell may change the preset that it names
-            ablated = {name: ablated[name] for name in ablated.keys() - spell_out(cell.changes)}
-        kept = {}
-        for name, assignment in requested.items():
-            if (own := ablated.get(name) or ablated.get(_name_in_first_view(name))) and own.value != assignment.value:
-                kept[name] = own
-        return kept
-
-    def _insert_presets(self, layers: list[Layer], left_out: Collection[tuple[str, Place]] = ()) -> list[Layer]:
-        """Insert the presets, and skip the values `left_out`, which may name a preset or be inside one."""
-        return _leave_out(insert_presets(_leave_out(layers, left_out), self._read_preset), left_out)
+    def _spell_out(self, layers: list[Layer], left_out: Collection[tuple[str, Place]] = ()) -> list[Layer]:
+        """Spell out the augmentations, and skip the values `left_out`, which may name a preset or be inside one."""
+        return _leave_out(spell_out_views(_leave_out(layers, left_out), self._read_preset), left_out)
 
     def _read(self, kind: FileKind, name: str, where: str, method: MethodFile | None = None) -> dict[str, Layer]:
         """Return the layers of a file and its bases. Short names in a user's recipe may mean settings of `method`."""
@@ -257,9 +224,10 @@ def find_spec_class(kind: str) -> type:
     return PretrainSpec if kind == "pretrain" else find_kinds()[kind]
 
 
-def _name_in_first_view(setting: str) -> str:
-    """Return the setting of the first view that a setting of a further view follows; any other setting unchanged."""
-    return re.sub(rf"^{FURTHER_VIEWS}\.[^.]+", f"{VIEWS}.first", setting)
+def _select_stated(values: Layer, layers: Iterable[Layer]) -> Layer:
+    """Return the values that one of the layers states, for one view or for all, but not through a preset."""
+    stated = {id(assignment) for layer in layers for assignment in layer.values()}
+    return {name: assignment for name, assignment in values.items() if id(assignment) in stated}
 
 
 def _select(layer: Layer, kind: str) -> Layer:

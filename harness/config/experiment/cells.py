@@ -26,7 +26,7 @@ from harness.config.find_files import USUAL_EVALUATIONS, is_file_name, read_with
 from harness.config.place import Place
 from harness.config.settings.layers import DATASET, Assignment, Layer
 from harness.config.settings.method_settings import read_method_settings
-from harness.config.settings.names import EVALUATION_PREFIX, VIEWS
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.config.settings.profile import replace_bfloat16
 from harness.config.settings.search import expand_range
 from harness.core.errors import ConfigError
@@ -59,7 +59,6 @@ class DeclaredCell:
         method: the custom method that changes the recipe, if there is one.
         changes: the values that the cell declares, at the paper's scale. Evaluation settings begin with `evaluate.`.
         overrides: the values from the experiment's `set`, `grid` and `data`, which the profile does not scale.
-        preset: the preset of augmentations that the cell or a grid chooses for this row, if any.
         trial: the 1-based index of the cell's combination; 0 if no grid applies to the cell.
         combination: the swept values that affect this cell.
         extra_evaluation_of: the id of the cell with the same encoder and the first evaluation, if this has another.
@@ -77,7 +76,6 @@ class DeclaredCell:
     method: MethodFile | None = None
     changes: Layer = field(default_factory=dict)
     overrides: Layer = field(default_factory=dict)
-    preset: Assignment | None = None
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
@@ -205,7 +203,6 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
         evaluation_where=experiment.place(f"{key}.evaluation" if entry.evaluation else "evaluate"),
         method=method,
         changes=changes,
-        preset=changes.get(VIEWS),
         untrained=entry.untrained,
         imported=entry.imported,
         seeds=entry.seeds,
@@ -361,7 +358,7 @@ def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: M
     overrides = {}
     for name, value in combination.items():
         overrides[name] = Assignment(value, experiment.place(experiment.find_key_of(name)))
-    return _apply_overrides(replace(row, preset=overrides.get(VIEWS, row.preset)), overrides)
+    return _apply_overrides(row, overrides)
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
@@ -376,8 +373,6 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
             overrides[name] = Assignment(dataset, experiment.place(key))
     if experiment.only_evaluates and DATASET in overrides:  # it can only mean the evaluation's dataset
         overrides.setdefault(EVALUATION_PREFIX + DATASET, overrides[DATASET])
-    if VIEWS in overrides:
-        cell = replace(cell, preset=None)
     return _apply_overrides(cell, overrides)
 
 

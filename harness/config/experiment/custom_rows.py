@@ -19,7 +19,7 @@ from harness.config.find_files import is_file_name, short_name
 from harness.config.find_methods import BUILT_IN_METHODS
 from harness.config.settings.layers import Assignment, Layer, flatten_mapping, list_values, overlay
 from harness.config.settings.method_settings import read_method_settings
-from harness.config.settings.names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS
+from harness.config.settings.names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, split_views
 from harness.config.settings.recipes import read_layers
 from harness.config.settings.scope import Scope
 from harness.config.settings.views import BYOLS_VIEWS, read_views
@@ -108,7 +108,7 @@ def _describe_method_row(row: _CustomRow, fixed: Sequence[str]) -> _CustomRow:
     # not even a table may give the labels of the validation images to a method
     kept = {"data.split"} if method.objective["objective.method"].get("labels") else set()
     allowed = {key: value for key, value in method.recipe.items() if key in kept or key not in fixed}
-    chosen = tuple(key for key in method.recipe if key not in kept)
+    chosen = tuple(key for key in split_views(method.recipe) if key not in kept)
     return replace(row, method=replace(method, recipe=allowed), recipe=allowed, chosen=chosen)
 
 
@@ -123,7 +123,7 @@ def _describe_recipe_row(row: _CustomRow, fixed: tuple[str, ...], experiment: Ex
 
 
 def _read_recipe(name: str, where: str) -> Layer:
-    return overlay(read_layers("recipes", name, where, Scope({name: where}, {})).values())
+    return overlay(map(split_views, read_layers("recipes", name, where, Scope({name: where}, {})).values()))
 
 
 def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) -> DeclaredCell:

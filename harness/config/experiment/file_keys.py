@@ -7,7 +7,7 @@ of a command, are merged into that experiment by these rules:
 |--------------------------------------------|--------------------------------------------------------------------|
 | `cells`, `metrics`, `legend`, `notes`      | new entries are appended                                           |
 | `methods`, `encoders`                      | likewise, but a row replaces a row of the same name, and its label |
-| `set`, `grid`, `paired`, `search.over`     | updated by setting; a setting leaves its former section            |
+| `set`, `grid`, `paired`, `search.over`     | a new value replaces the former values that it covers, in any key  |
 | `labels`, `best`, `search`, other mappings | updated by key                                                     |
 | all others                                 | replaced                                                           |
 """
@@ -18,6 +18,7 @@ from dataclasses import asdict, fields, replace
 from typing import Any
 
 from harness.config.experiment.definition import (
+    DATASET_KEYS,
     MAX_SEEDS,
     Experiment,
 )
@@ -26,7 +27,10 @@ from harness.config.find_files import (
     short_name,
 )
 from harness.config.place import Place
+from harness.config.settings.layers import BASE_LR, OPTIMIZER
+from harness.config.settings.names import CLEARABLE_SECTIONS, VIEWS_KEYS, split_views
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.specs.run_key import is_within_any
 
 
 def list_keys(experiment: Experiment) -> dict[str, Any]:
@@ -57,7 +61,11 @@ def merge_keys(base: Experiment, keys: Mapping[str, Any], places: Mapping[str, P
         if key not in known:
             raise located.error(str(key), unknown_name_message(key, ["extends", *known]))
 
-    base = _without_moved_settings(base, _find_sections(keys))
+    sections = _find_sections(keys)
+    if OPTIMIZER in sections and BASE_LR not in sections and BASE_LR in (*base.set, *base.varied):
+        problem = f"the learning rate at {base.where(base.find_key_of(BASE_LR))} was chosen before this optimizer"
+        raise located.error(f"{sections[OPTIMIZER]}.{OPTIMIZER}", f"{problem}; set {BASE_LR} in the same place")
+    base = _without_replaced_settings(base, sections)
     try:
         new = _parse_keys(_complete(keys, base))
     except StructureError as error:
@@ -104,19 +112,25 @@ def _find_sections(keys: Mapping[str, Any]) -> dict[str, str]:
     sections = {section: keys.get(section) for section in ("set", "grid", "paired")}
     if isinstance(search := keys.get("search"), dict):
         sections["search"] = search.get("over")
-    found: dict[str, str] = {}
+    found = {setting: key for key, setting in DATASET_KEYS.items() if keys.get(key)}
     for section, values in sections.items():
         if isinstance(values, dict):
             found |= dict.fromkeys(values, section)
     return found
 
 
-def _without_moved_settings(base: Experiment, sections: Mapping[str, str]) -> Experiment:
-    """Return the experiment without the settings that now belong to other sections, such as `grid`."""
+def _without_replaced_settings(base: Experiment, sections: Mapping[str, str]) -> Experiment:
+    """Return the experiment without the settings that move to other sections, or that a preset or all views replace."""
+    whole = [name for name in sections if name in VIEWS_KEYS or name.endswith(CLEARABLE_SECTIONS)]
+    former = (*base.set, *base.varied)
+    covered = [name for name in former if is_within_any(name, whole) or name in split_views(sections, former)]
+    dropped = tuple(name for name in covered if name not in sections)
 
     def keep(section: str, values: Mapping[str, Any]) -> dict[str, Any]:
-        return {name: value for name, value in values.items() if sections.get(name, section) == section}
+        return {name: values[name] for name in values if sections.get(name, section) == section and name not in dropped}
 
+    base = base.with_origin(dropped=(*base.origin.dropped, *dropped))
+    base = replace(base, **{key: None for key, setting in DATASET_KEYS.items() if setting in sections})
     search = base.search
     if search is not None:
         over = keep("search", search.over)

@@ -32,6 +32,7 @@ class Origin:
         files: the paths of the user's file, and of the user's files that it extends.
         imports: the encoders that the user's recipes name, once they have been imported.
         words: what the user has called each setting, such as `tau` for `objective.tau_base`.
+        dropped: the settings that a later preset, or a later value for all views, has replaced.
         digest: the result of `hash_experiment` when the experiment was loaded or resolved.
         tuning: for a table NAME.best, a sentence on how its values were selected.
 
@@ -43,6 +44,7 @@ class Origin:
     files: tuple[str, ...] = ()
     imports: Imports = field(default_factory=dict)
     words: dict[str, str] = field(default_factory=dict)
+    dropped: tuple[str, ...] = ()
     digest: str = ""
     tuning: str = ""
 

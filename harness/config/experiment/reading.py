@@ -23,7 +23,6 @@ from harness.config.experiment.definition import (
 )
 from harness.config.experiment.file_keys import merge_keys
 from harness.config.experiment.origin import OriginKind
-from harness.config.experiment.overridden_cells import OVERRIDES_CELLS, refuse_overridden_cells
 from harness.config.experiment.valid_names import NAME_PATTERN, check_experiment_name
 from harness.config.find_files import (
     DEFAULT_PROFILE,
@@ -77,7 +76,6 @@ def read_experiment(path: Path, extending: Collection[Path] = (), *, is_saved: b
     document = read_experiment_file("tables", str(path))
     data = dict(document.data)
     parent = data.pop("extends", None)
-    overrides_cells = data.pop(OVERRIDES_CELLS, False)
     if parent is None:
         base = Experiment()
     elif not is_file_name(parent):
@@ -101,8 +99,6 @@ def read_experiment(path: Path, extending: Collection[Path] = (), *, is_saved: b
     check_experiment(experiment)
     if experiment.name:
         check_experiment_name(experiment)
-    if overrides_cells is not True:
-        refuse_overridden_cells(experiment, len(base.cells))
     if is_saved:
         return experiment
     return experiment.with_origin(kind="file", files=(*base.origin.files, str(document.path)))

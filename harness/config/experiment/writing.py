@@ -13,7 +13,6 @@ from harness.config.experiment.definition import (
     Experiment,
 )
 from harness.config.experiment.file_keys import list_keys
-from harness.config.experiment.overridden_cells import OVERRIDES_CELLS, describe_overridden
 
 
 def to_file_content(experiment: Experiment) -> dict[str, Any]:
@@ -50,8 +49,6 @@ def list_changed_keys(experiment: Experiment) -> dict[str, Any]:
     own_cells = experiment.cells[len(base.cells) :]
     if own_cells:
         content["cells"] = [_omit_unchanged(vars(cell), vars(CellEntry(id=""))) for cell in own_cells]
-    if any(describe_overridden(experiment, cell) for cell in own_cells):
-        content[OVERRIDES_CELLS] = True
     return dict(json.loads(json.dumps(content, default=asdict)))  # turns tuples and dataclasses into plain data
 
 

@@ -4,10 +4,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from harness.config.place import Place
-from harness.config.settings.names import CLEARABLE_SECTIONS, EVALUATION_VIEW, split_views
+from harness.config.settings.names import CLEARABLE_SECTIONS, EVALUATION_VIEW
 
 DATASET = "data.dataset"
 IMAGE_SIZE = "data.image_size"
+OPTIMIZER = "optimizer.name"
+BASE_LR = "optimizer.base_lr"
 BATCH_SIZE = "schedule.batch_size"
 BN_BATCH_SIZE = "schedule.bn_batch_size"
 EPOCHS = "schedule.epochs"
@@ -68,17 +70,17 @@ def nest_values(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def spell_out(layer: Layer) -> Layer:
-    """Flatten a layer, so that each name is a single setting. The more specific name wins.
+    """Replace the mappings in a layer by their single settings. The more specific name wins.
 
-    >>> layer = make_layer({"schedule": {"epochs": 2}, "data.views.blur_prob": 0}, Place("mine.yaml"))
+    >>> layer = make_layer({"schedule.epochs": 5, "schedule": {"epochs": 2, "decay": "none"}}, Place("mine.yaml"))
     >>> list_values(spell_out(layer))
-    {'schedule.epochs': 2, 'data.views.first.blur_prob': 0, 'data.views.second.blur_prob': 0}
+    {'schedule.epochs': 5, 'schedule.decay': 'none'}
     """
     single = {}
     for name in sorted(layer, key=lambda name: name.count(".")):
         for key, value in flatten_mapping({name: layer[name].value}):
             single[key] = layer[name]._replace(value=value)
-    return split_views(single)
+    return single
 
 
 def overlay(layers: Iterable[Layer]) -> Layer:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from harness.config.place import Place
 from harness.config.settings.full_names import NameResolver
-from harness.config.settings.names import EVALUATION_PREFIX, split_views
+from harness.config.settings.names import EVALUATION_PREFIX
 from harness.config.settings.scope import Scope
 from harness.core.errors import ConfigError
 from harness.specs.method_file import PROBE_PREFIX, MethodFile, read_method
@@ -21,7 +21,7 @@ def read_method_settings(path: Path) -> MethodFile:
     where = f"{method.where}: recipe"
     resolver = NameResolver(Scope({}, {}, methods=[method], kinds=["linear"]), {"": Place(where)})
 
-    recipe = split_views(resolver.resolve_settings(method.recipe))
+    recipe = resolver.resolve_settings(method.recipe)
     for key in recipe:
         if key.startswith(EVALUATION_PREFIX):
             raise ConfigError(f"{where}: {key}: the settings of a method's probe start with `{PROBE_PREFIX}`")

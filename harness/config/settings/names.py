@@ -6,7 +6,7 @@
 | `batch-size`       | `schedule.batch_size`         | a hyphen is an underscore                        |
 | `lr`               | `optimizer.base_lr`           | one of the `SYNONYMS`                            |
 | `second.blur_prob` | `data.views.second.blur_prob` | an augmentation of one view                      |
-| `blur_prob`        | `data.views.blur_prob`        | of both main views; `split_views` separates them |
+| `blur_prob`        | `data.views.blur_prob`        | of every view; `split_views` separates them      |
 | `evaluate.lr`      | `evaluate.learning_rates`     | the prefix selects the evaluation                |
 | `arguments.depth`  | `model.arguments.depth`       | in `OPEN_SECTIONS`, any name is allowed          |
 
@@ -29,11 +29,12 @@ FURTHER_VIEWS = f"{VIEWS}.further"
 EVALUATION_VIEW = "data.view"
 VIEWS_KEYS = (VIEWS, EVALUATION_VIEW)  # their value can name a views file
 ENCODER_SETTINGS = ("model.encoder", "model.weights")
-# An augmentation setting without a view, such as `data.views.blur_prob`, stands for that setting of both main views.
+# the augmentation settings without a view, such as `data.views.blur_prob`, and their names in the two main views
 OF_BOTH_VIEWS = {
     f"{VIEWS}.{field.name}": (f"{VIEWS}.first.{field.name}", f"{VIEWS}.second.{field.name}")
     for field in fields(ViewSpec)
 }
+CROP_SCALE = f"{VIEWS}.crop_scale"
 ENCODER_SYNONYMS = ("backbone", "backbone.name", "arch", "model")
 # maps names from other projects and from the BYOL paper to the suffixes of our setting names
 SYNONYMS = {
@@ -63,15 +64,23 @@ OPEN_SECTIONS = (*_FOREIGN_SECTIONS, f"{FURTHER_VIEWS}.")  # these settings diff
 CLEARABLE_SECTIONS = ("arguments", "further")  # the user chooses the names in them, and `{}` removes all
 
 
-def split_views[T](values: Mapping[str, T]) -> dict[str, T]:
-    """Apply an augmentation setting without a view to both main views, unless a view has its own value.
+def split_views[T](values: Mapping[str, T], earlier: Iterable[str] = ()) -> dict[str, T]:
+    """Give an augmentation setting without a view to each view that has no value of its own among `values`.
+
+    The views are the two main ones, and the further views that `values` or the `earlier` settings mention.
 
     >>> split_views({"data.views.blur_prob": 0, "data.views.first.blur_prob": 1})
     {'data.views.first.blur_prob': 1, 'data.views.second.blur_prob': 0}
+    >>> list(split_views({"data.views.hue": 0}, earlier=["data.views.further.local.count"]))
+    ['data.views.first.hue', 'data.views.second.hue', 'data.views.further.local.hue']
     """
+    further = sorted({name.rpartition(".")[0] for name in (*earlier, *values) if name.startswith(f"{FURTHER_VIEWS}.")})
     split = {}
     for key, value in values.items():
-        for name in OF_BOTH_VIEWS.get(key, (key,)):
+        names = list(OF_BOTH_VIEWS.get(key, [key]))
+        if key in OF_BOTH_VIEWS and key != CROP_SCALE:  # their crop scale is what makes further views local
+            names += [key.replace(VIEWS, view) for view in further]
+        for name in names:
             split[name] = values.get(name, value)
     return split
 

@@ -1,18 +1,19 @@
 """Read presets of augmentations: the files in experiments/views, a user's views file, or a Python transform."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from harness.config.find_files import experiment_file_names
 from harness.config.place import Place
 from harness.config.settings.layers import Assignment, Layer, list_values, make_layer, overlay, spell_out
-from harness.config.settings.names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS, VIEWS_KEYS
+from harness.config.settings.names import EVALUATION_PREFIX, EVALUATION_VIEW, VIEWS, VIEWS_KEYS, split_views
 from harness.config.settings.recipes import read_layers
 from harness.config.settings.scope import Scope
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
-from harness.specs.run_key import is_within, is_within_any, to_json_value
+from harness.specs.run_key import is_within, to_json_value
 from harness.specs.transform_file import read_transform
 from harness.specs.views import NO_AUGMENTATION, ViewPair
 
@@ -26,7 +27,7 @@ def read_preset(name: str, where: str) -> list[Layer]:
         views = ViewPair(first=NO_AUGMENTATION, second=NO_AUGMENTATION, transform=read_transform(Path(name)))
         return [spell_out(make_layer({VIEWS: to_json_value(views)}, Place(display_path(Path(name)))))]
     files = read_layers("views", name, where, Scope({}, {}))
-    return insert_presets(list(files.values()), read_preset)
+    return spell_out_views(files.values(), read_preset)
 
 
 def read_views(name: str, where: str = "") -> dict[str, Any]:
@@ -34,54 +35,32 @@ def read_views(name: str, where: str = "") -> dict[str, Any]:
     return list_values(overlay(read_preset(name, where)))
 
 
-def list_ablated(preset: Assignment, read: ReadPreset) -> Layer:
-    """Return the values that make a preset what its name says: the augmentations that it sets to 0.
+def spell_out_views(layers: Iterable[Layer], read: ReadPreset) -> list[Layer]:
+    """Return the layers with the values that their presets, and their settings without a view, stand for.
 
-    In the papers' tables, its other probabilities count too. Values inherited from BYOL's preset do not.
-    A custom transform ablates nothing: the built-in augmentations just do not apply to it.
+    A preset replaces all earlier augmentations. Its files go just below the layer that names it, whose own values
+    therefore change it.
+
+    >>> recipe = make_layer({VIEWS: "byol", f"{VIEWS}.blur_prob": 0}, Place("mine.yaml"))
+    >>> option = make_layer({VIEWS: "simclr", f"{VIEWS}.hue": 0.3}, Place("--set"))
+    >>> values = list_values(overlay(spell_out_views([recipe, option], read_preset)))
+    >>> values["data.views.second.blur_prob"], values["data.views.second.hue"]
+    (0.5, 0.3)
     """
-    if preset.value.endswith(".py"):
-        return {}
-    byols = overlay(read(BYOLS_VIEWS, preset.where.text))
-    own = {
-        name: assignment
-        for name, assignment in overlay(read(preset.value, preset.where.text)).items()
-        if assignment != byols.get(name)
-    }
-    is_papers = bool(preset.where.built_in_file)
-    return {
-        name: assignment
-        for name, assignment in own.items()
-        if assignment.value == 0 or (is_papers and name.endswith("_prob"))
-    }
-
-
-def insert_presets(layers: Sequence[Layer], read: ReadPreset) -> list[Layer]:
-    """Return the layers with the settings of each preset just below the layer that names it.
-
-    A preset replaces all earlier augmentations, except single literal values. An empty mapping clears its section.
-    """
-    inserted: list[Layer] = []
-    for position, layer in enumerate(layers):
+    spelled: list[Layer] = []
+    for layer in layers:
+        for name in VIEWS_KEYS:
+            if name in layer:
+                spelled = [*_drop_section(spelled, name), *_select_views(name, layer[name], read)]
         for name, assignment in layer.items():
             if assignment.value == {}:
-                inserted = [_drop_sections(kept, [name]) for kept in inserted]
-            elif name in VIEWS_KEYS and not any(name in later for later in layers[position + 1 :]):
-                inserted = [_drop_inherited(kept, name) for kept in inserted]
-                literal = [key for kept in inserted for key in kept if key.startswith(f"{name}.")]
-                inserted += [_drop_sections(preset, literal) for preset in _select_views(name, assignment, read)]
-        inserted.append(layer)
-    return inserted
+                spelled = _drop_section(spelled, name)
+        spelled.append(split_views(layer, earlier=chain(*spelled)))
+    return spelled
 
 
-def _drop_sections(layer: Layer, sections: Sequence[str]) -> Layer:
-    return {name: assignment for name, assignment in layer.items() if not is_within_any(name, sections)}
-
-
-def _drop_inherited(layer: Layer, section: str) -> Layer:
-    return {
-        name: assignment for name, assignment in layer.items() if assignment.is_literal or not is_within(name, section)
-    }
+def _drop_section(layers: Iterable[Layer], section: str) -> list[Layer]:
+    return [{name: layer[name] for name in layer if not is_within(name, section)} for layer in layers]
 
 
 def _select_views(setting: str, named: Assignment, read: ReadPreset) -> list[Layer]:
