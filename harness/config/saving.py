@@ -142,13 +142,18 @@ def save_experiment(experiment: Experiment, table_spec: TableSpec, *, replaces: 
 
 def require_same_runs(stated: TableSpec, written: TableSpec) -> None:
     """Raise ConfigError unless an experiment that was read back from its file has the runs that the command shows."""
-    keys, read_back = (
-        {cell.id: [cell_seed.keys for cell_seed in cell.seeds] for cell in table_spec.all_cells}
-        for table_spec in (stated, written)
-    )
+    keys = _list_run_keys(stated)
+    read_back = _list_run_keys(written)
     if differing := [cell_id for cell_id in keys | read_back if keys.get(cell_id) != read_back.get(cell_id)]:
         problem = f"{stated.name} cannot be saved, because its file would give other runs for {join_words(differing)}"
         raise ConfigError(problem, "please report this bug; meanwhile, check and run the file of `plan --yaml`")
+
+
+def _list_run_keys(table_spec: TableSpec) -> dict[str, object]:
+    keys: dict[str, object] = {}
+    for cell in table_spec.all_cells:
+        keys[cell.id] = [cell_seed.keys for cell_seed in cell.seeds]
+    return keys
 
 
 def _move_to_default_name(name: str) -> str:

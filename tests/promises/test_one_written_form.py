@@ -167,6 +167,12 @@ def test_all_forms_of_a_command_have_the_same_runs(target: str, options: dict[st
     check_forms([target], options, harness.Study(target, **options).resolved)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("values", [{"blur_prob": 0.3}, {"crop_scale": [0.5, 1.0]}])
+def test_the_presets_of_a_table_mean_the_same_in_a_file_that_lists_its_cells(values: dict[str, Any]) -> None:
+    check_command(["17"], {"evaluate": "knn", "set": values}, {})
+
+
 def test_the_saved_the_printed_and_the_submitted_file_are_the_same(capsys: pytest.CaptureFixture[str]) -> None:
     options: dict[str, Any] = {"over": {"tau": "1-log:0.001:0.1", "lr": "log:0.05:1"}, "trials": 2}
     typed = harness.Study("byol", **options).resolved

@@ -43,7 +43,7 @@ def list_changed_keys(experiment: Experiment) -> dict[str, Any]:
     content: dict[str, Any] = {"extends": table.name} if table else {}
     written = replace(experiment, name=base.name, snapshot_every=None, cells=base.cells)
     content |= _omit_unchanged(list_keys(written), list_keys(base))
-    if table:  # without this key, a small profile would run fewer seeds of the table
+    if table:  # a table's usual seeds depend on the profile
         content["seeds"] = experiment.seeds
 
     own_cells = experiment.cells[len(base.cells) :]

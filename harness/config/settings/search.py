@@ -97,7 +97,8 @@ def expand_range(text: str) -> list[float | int]:
     match = _GRID_RANGE.fullmatch(text)
     if match is None:
         return []
-    first, last = float(match[2]), float(match[3])
+    first = float(match[2])
+    last = float(match[3])
     count = int(match[4])
     span = SearchRange(match[1], min(first, last), max(first, last))
     if count < 2 or not span.has_values:

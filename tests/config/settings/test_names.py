@@ -166,7 +166,8 @@ def test_help_is_not_a_setting() -> None:
 
 
 def test_a_number_names_a_table_where_it_cannot_be_a_second_value() -> None:
-    assert parse_arguments(["plan", "--seeds", "1", "3", "7"]).targets == ["3", "7"]
+    with raises_naming(ConfigError, "table3"):
+        parse_arguments(["plan", "--seeds", "1", "3", "7"])
     assert parse_arguments(["plan", "3", "--runs", "7", "--seeds", "1", "5b"]).targets == ["3", "7", "5b"]
 
 
