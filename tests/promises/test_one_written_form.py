@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, event, given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 import harness
@@ -143,7 +143,6 @@ def check_command(targets: Sequence[str], options: Mapping[str, Any], contents: 
     try:
         typed = harness.Study(targets, **options).resolved
     except harness.ConfigError:
-        event("refused")
         return
     check_forms(targets, options, typed)
 
