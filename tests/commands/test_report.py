@@ -328,6 +328,14 @@ def test_a_report_of_several_tables_prints_a_summary_and_writes_its_warnings(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("real_laptop_profile")
+def test_the_file_of_warnings_has_the_leak_of_table_13(own_checkout: Path) -> None:
+    assert main(["report", "1a", "5a", "13", "--from", str(CHECKOUT / "docs/results/laptop.json.gz")]) == 0
+    (file,) = own_checkout.rglob("warnings.txt")
+    assert any(mentions(line, "table13", 38, "caltech101-synthetic") for line in file.read_text().splitlines())
+
+
+@pytest.mark.slow
 def test_a_small_report_keeps_the_warnings_of_a_larger_one(own_checkout: Path) -> None:
     arguments = ["--seeds", "3", "--from", str(RECORDED)]
     assert main(["report", "1a", "5a", "5b", "21", *arguments]) == 0
