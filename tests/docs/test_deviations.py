@@ -155,7 +155,7 @@ def test_the_stated_precision() -> None:
         for name in experiment_file_names(of)
         if name in listed
     ]
-    single = [file.get("evaluation", file["data"]["dataset"]) for file in files if file.get("precision") == "float32"]
+    single = [file.get("evaluation") or file["data"]["dataset"] for file in files if file.get("precision") == "float32"]
     assert single == ["cifar10", "linear_raft", "transfer_knn"], "the first two are those of the RAFT paper"
     assert mentions(text, "transfer", "RAFT")
     others = [file for file in files if file.get("precision", "float32") != "float32"]
