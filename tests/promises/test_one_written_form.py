@@ -16,6 +16,7 @@ from harness.cli import main
 from harness.config.experiment import copies
 from harness.config.experiment.reading import saved_names
 from harness.config.experiment.writing import to_file_content
+from harness.core.errors import UserError
 from harness.study.names import save_study
 from harness.study.resolved import ResolvedStudy
 from harness.study.slurm_job import open_job, write_job
@@ -142,7 +143,7 @@ def check_command(targets: Sequence[str], options: Mapping[str, Any], contents: 
         Path(file).write_text(json.dumps(content))
     try:
         typed = harness.Study(targets, **options).resolved
-    except harness.ConfigError:
+    except UserError:
         return
     check_forms(targets, options, typed)
 
