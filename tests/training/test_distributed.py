@@ -246,4 +246,5 @@ def test_an_update_of_several_passes_sends_its_gradients_once() -> None:
         state = initial_state(pretrain_spec(BYOL, update=16, statistics=4))
         train_step(state, [noise_views(4)] * 2)
     gradients, _running_statistics = (call.args[0] for call in all_reduce.call_args_list)
-    assert len(gradients) == sum(parameter.numel() for parameter in state.trained_parameters())
+    # one more number for each parameter tells whether it has a gradient
+    assert len(gradients) == sum(parameter.numel() + 1 for parameter in state.trained_parameters())

@@ -10,6 +10,7 @@ from torch import Tensor
 
 from harness.specs.optimizers import OPTIMIZERS
 from harness.specs.pretraining import PretrainSpec
+from harness.training.distributed import CPU
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
@@ -29,7 +30,7 @@ def swav_spec(path: Path, optimizer: str = "lars", has_vit: bool = False) -> Pre
 
 def step(state: TrainingState) -> None:
     own = torch.from_numpy(state.ranks.plan.positions(0, 1))
-    train_step(state, [tuple(view[own].double() for view in noise_views(8, state.step))])
+    train_step(state, [tuple(view[own].to(state.ranks.device, torch.float64) for view in noise_views(8, state.step))])
 
 
 def trace_prototypes(state: TrainingState) -> Tensor:
@@ -84,16 +85,18 @@ def test_eval_mode_survives_the_start_and_a_resume(tmp_path: Path) -> None:
         assert [name for name, part in state.method.named_modules() if not part.training] == ["backbone.bn1", "head"]
 
 
-def trace_all_ways(_rank: int, paths: list[Path]) -> list[Tensor]:
-    return [trace_prototypes(initial_state(swav_spec(path), method_file=path)) for path in paths]
+def trace_all_ways(_rank: int, paths: list[Path], device: str) -> list[Tensor]:
+    own = torch.device("cuda", torch.cuda.current_device()) if device == "cuda" else CPU
+    return [trace_prototypes(initial_state(swav_spec(path), own, method_file=path)).cpu() for path in paths]
 
 
 @pytest.mark.slow
-def test_two_processes_freeze_like_one(tmp_path: Path) -> None:
+@pytest.mark.parametrize("device", ["cpu", pytest.param("cuda", marks=pytest.mark.gpu)])
+def test_two_processes_freeze_like_one(device: str, tmp_path: Path) -> None:
     paths = [write_swav(tmp_path, way) for way in WAYS]
-    for traces in run_on_two_ranks(trace_all_ways, paths):
+    for traces in run_on_two_ranks(trace_all_ways, paths, device, on_gpus=device == "cuda"):
         assert [list_moves(trace) for trace in traces] == 2 * [[False, False, True, True]]
-        torch.testing.assert_close(traces, trace_all_ways(0, paths), rtol=1e-10, atol=1e-10)
+        torch.testing.assert_close(traces, trace_all_ways(0, paths, "cpu"), rtol=1e-10, atol=1e-10)
 
 
 def train_a_layer_that_one_process_skips(_rank: int, path: Path) -> list[float]:

@@ -105,7 +105,7 @@ def test_every_mechanism_trains(name: str) -> None:
     spec = mechanism_spec(name)
     state = initial_state(spec)
     assert {id(parameter) for group in state.optimizer.param_groups for parameter in group["params"]} == {
-        id(parameter) for parameter in online_parameters(state) if parameter.requires_grad
+        id(parameter) for parameter in online_parameters(state)
     }
     before = [parameter.clone() for parameter in online_parameters(state)]
     losses = []
