@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
 
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.definition import find_recipe
+from harness.core.text import join_words
 from harness.reporting.frame import DIFFERENCE_COLUMNS, MARK_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference, summarize_seeds
+from harness.reporting.winners import describe_score
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
 
@@ -65,42 +67,58 @@ def _match_by_word(rows: Sequence[str], word: str) -> dict[str, str]:
     return baseline_rows
 
 
-class _Score(NamedTuple):
-    """A number that an evaluation of ours measures, with its cell."""
+def _pair_cells(table_spec: TableSpec, scores: Sequence[tuple[Cell, str]]) -> Iterator[tuple[Cell, Cell, str]]:
+    """Yield each cell with its baseline cell and their metric, given the cell and the metric of each number shown.
 
-    cell: Cell
-    number: CellNumber
+    Among several comparable cells of the baseline row, the baseline is the cell with the same swept values.
+    """
+    named = find_baseline_cell(table_spec)
+    candidates = defaultdict[object, list[Cell]](list)
+    for cell, metric in scores:
+        if named is None or cell.declared.main_id == named.id:  # the named cell, with any evaluation
+            candidates[cell.row, cell.benchmark(metric)].append(cell)
 
-    @property
-    def column(self) -> tuple[str, str]:
-        """Return the additional evaluation, if any, and the metric; two evaluations may have the same metric."""
-        declared = self.cell.declared
-        return declared.evaluation_name if declared.is_extra_evaluation else "", self.number.metric
+    baseline_rows = match_baseline_rows(table_spec)
+    for cell, metric in scores:
+        baselines = candidates[baseline_rows.get(cell.row), cell.benchmark(metric)]
+        for baseline in baselines:
+            if baseline is not cell and (len(baselines) == 1 or _shares_values(cell.declared, baseline.declared)):
+                yield cell, baseline, metric
+
+
+def require_comparison(table_spec: TableSpec) -> None:
+    """Raise ConfigError if no cell will be compared with the baseline once all runs have finished."""
+    losers = set()
+    if not (table_spec.shows_all_test_results or find_baseline_cell(table_spec)):
+        for _, *others in table_spec.group_competing_cells():  # it does not matter here which cell wins
+            losers.update(cell.id for cell in others)
+    cells = [cell for cell in table_spec.all_cells if cell.declared.main_id not in losers]
+    if any(_pair_cells(table_spec, [(cell, cell.test_metric) for cell in cells if cell.test_metric])):
+        return
+
+    name = table_spec.experiment.display.baseline
+    baselines = [cell for cell in cells if cell.row == name]
+    scores = dict.fromkeys(map(describe_score, cells))
+    if len(scores) == 1 and len(baselines) > 1:
+        problem = f"no other row has the swept values of {name}; name one of its cells, such as {baselines[0].id}"
+    else:
+        problem = f"no other row has the dataset and metric of {name} (the rows have {join_words(scores)})"
+        problem += "; evaluate the rows alike, or leave out the baseline"
+    raise table_spec.experiment.error("baseline", problem)
 
 
 def compare_with_baseline(table_spec: TableSpec, numbers: Iterable[CellNumber]) -> list[Difference]:
     """Return the differences in test scores or, if no test scores are shown, in validation scores.
 
-    In a grid, a cell is compared with the baseline cell that has the same settings, or with the only one shown.
     Trials whose test results are never shown are not compared.
     """
     if table_spec.experiment.display.shows_trials:
         return []
-    scores = [_Score(table_spec.find_cell(number.cell_id), number) for number in numbers if _is_our_score(number)]
-
-    named = find_baseline_cell(table_spec)
-    candidates = defaultdict[object, list[_Score]](list)  # by row and column
-    for score in scores:
-        if named is None or score.cell.declared.main_id == named.id:  # the named cell, with any evaluation
-            candidates[score.cell.row, score.column].append(score)
-
-    baseline_rows = match_baseline_rows(table_spec)
+    ours = {(number.cell_id, number.metric): number for number in numbers if _is_our_score(number)}
+    scores = [(table_spec.find_cell(cell_id), metric) for cell_id, metric in ours]
     differences = []
-    for score in scores:
-        baselines = candidates[baseline_rows.get(score.cell.row), score.column]
-        if len(baselines) > 1:
-            baselines = [other for other in baselines if _shares_values(score.cell.declared, other.cell.declared)]
-        differences += [_subtract(score, other, table_spec) for other in baselines if other is not score]
+    for cell, baseline, metric in _pair_cells(table_spec, scores):
+        differences.append(Difference(ours[cell.id, metric], ours[baseline.id, metric]))
     on_test_split = [difference for difference in differences if is_test_metric(difference.number.metric)]
     return on_test_split or differences
 
@@ -108,13 +126,6 @@ def compare_with_baseline(table_spec: TableSpec, numbers: Iterable[CellNumber]) 
 def _is_our_score(number: CellNumber) -> bool:
     has_runs = number.seeds_required > 0  # unlike a number that the paper quotes
     return has_runs and not number.metric.startswith(PRETRAIN_METRIC_PREFIX)
-
-
-def _subtract(score: _Score, baseline: _Score, table_spec: TableSpec) -> Difference:
-    """Return a difference. Unless each seed trains a new encoder, its interval holds only for these two encoders."""
-    are_imported = score.cell.encoder.is_imported and baseline.cell.encoder.is_imported
-    repeats_training = not are_imported and table_spec.experiment.seeds_of == "encoder"
-    return Difference(score.number, baseline.number, repeats_training=repeats_training)
 
 
 def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:

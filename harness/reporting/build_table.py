@@ -118,7 +118,7 @@ def build_table(
         exported_commits=_list_exported_commits(cells.values(), results),
         tuned_on=table_spec.tuned_on,
         in_float16=any(getattr(spec, "precision", None) == "float16" for spec in table_spec.runs().values()),
-        single_runs=_list_single_runs(table_spec),
+        bold_needs_seeds=not table_spec.experiment.is_packaged,
     )
     table = replace(table, winner_warnings=tuple(list_winner_warnings(table, table_spec, results)))
     table = _add_notes(table, table_spec)
@@ -143,14 +143,6 @@ def _add_scale(numbers: Mapping[Place, CellNumber], table_spec: TableSpec) -> di
                 number, at_paper_scale=cell.at_paper_scale, is_toy=cell.evaluation.data.is_toy, shows_std=shows_std
             )
     return annotated
-
-
-def _list_single_runs(table_spec: TableSpec) -> set[str]:
-    """Return the cells with one seed. Among several seeds, an imported encoder has one only if no seed affects it."""
-    if table_spec.experiment.is_packaged:  # the papers print single runs in bold
-        return set()
-    cells = table_spec.cells if len(table_spec.seeds) == 1 else table_spec.trained_cells
-    return {cell.id for cell in cells if len(cell.seeds) == 1}
 
 
 def _place_numbers(
@@ -354,7 +346,12 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
             if difference.ours is not None:
                 conclusion = difference.describe(subjects[cell_id], *_name_datasets(cells[cell_id]))
                 cells[cell_id] = replace(cells[cell_id], conclusion=conclusion)
-    return replace(table, cells=cells, shows_differences=display.differences, simclr_variant=simclr_variant)
+    return replace(
+        table,
+        cells=cells,
+        shows_differences=display.differences and not display.shows_trials,
+        simclr_variant=simclr_variant,
+    )
 
 
 def _name_datasets(cell: TableCell) -> tuple[str, str]:

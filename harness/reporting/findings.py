@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import mean
 
-from harness.config.experiment.built_in import read_table
 from harness.config.settings.profile import read_profile
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.files import write_atomically
@@ -143,8 +142,7 @@ def _judge_difference(judgement: Judgement, numbers: Sequence[CellNumber], table
     finding = judgement.finding
     if finding.by_more_than:
         numbers = [_subtract_cells(*numbers[:2]), _subtract_cells(*numbers[2:])]
-    repeats_training = read_table(finding.table).seeds_of == "encoder"
-    difference = Difference(numbers[0], numbers[1], repeats_training=repeats_training)
+    difference = Difference(numbers[0], numbers[1])
     if difference.ours is None:
         verdict = judgement.verdict
     elif any(set(finding.cells[:2]) <= set(equal) for equal in table.same_condition_cells):

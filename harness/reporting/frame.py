@@ -9,7 +9,7 @@ from dataclasses import asdict, is_dataclass
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expansion.cell import Cell, CellSeed
+from harness.config.expansion.cell import Cell, CellSeed, group_comparable
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import METHOD_COLUMN, spell_value
 from harness.config.find_files import is_file_name, short_name
@@ -248,8 +248,8 @@ def score_cells(table_spec: TableSpec, frame: pd.DataFrame) -> dict[str, float]:
 
 
 def choose_best_cell(cells: Sequence[Cell], scores: Mapping[str, float]) -> Cell | None:
-    """Return the cell with the highest score; None until all have a score. Ties go to the first cell."""
-    if not (cells and all(cell.id in scores for cell in cells)):
+    """Return the cell with the highest score; ties go to the first. None unless all have comparable scores."""
+    if len(group_comparable(cells)) != 1 or any(cell.id not in scores for cell in cells):
         return None
     return max(cells, key=lambda cell: scores[cell.id])
 

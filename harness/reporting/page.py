@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
+from harness.config.expansion.cell import group_comparable
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import is_before_training
 from harness.core.files import write_atomically
@@ -318,7 +319,7 @@ def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int
 
 
 def _find_best_number(table: Table) -> CellNumber | None:
-    """Return the best validation score of a sweep that has all its seeds; None for the tables of the papers."""
+    """Return the best validation score of a sweep that has all its seeds; None unless all are comparable."""
     if table.selection is None:
         return None
     scores = []
@@ -326,7 +327,10 @@ def _find_best_number(table: Table) -> CellNumber | None:
         competes = not is_before_training(number.cell_id)
         if competes and number.metric == table.selection.metric and number.status == "complete":
             scores.append(number)
-    return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours), default=None)
+    specs = filter(None, (table.cells[number.cell_id].spec for number in scores))
+    if len(group_comparable(specs)) != 1:
+        return None
+    return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours))
 
 
 def _count_numbers(table: Table) -> TableProgress:

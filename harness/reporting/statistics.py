@@ -51,6 +51,7 @@ class CellNumber:
         values: the result of each seed that has one.
         marks: how many seeds have each mark.
         seeds_unknown: the number of seeds with neither a value nor a mark (e.g. unfinished); 0 if there is no mean.
+        shares_encoder: whether the seeds are several evaluations of one encoder.
         commands: the commands that prepare missing datasets.
         shows_std: whether ± is the standard deviation, and not half the range.
 
@@ -66,6 +67,7 @@ class CellNumber:
     seeds_required: int = 0
     seeds_unknown: int = 0
     run_keys: tuple[str, ...] = ()
+    shares_encoder: bool = False
     at_paper_scale: bool = False
     is_toy: bool = False
     commands: tuple[str, ...] = ()
@@ -74,6 +76,11 @@ class CellNumber:
     @property
     def seeds(self) -> int:
         return len(self.values)
+
+    @property
+    def encoders(self) -> int:
+        """Return the number of seeds that count in a comparison: one encoder is one, however often it is evaluated."""
+        return min(self.seeds, 1) if self.shares_encoder else self.seeds
 
     @property
     def seeds_known(self) -> int:
@@ -178,6 +185,7 @@ def _combine_rows(rows: Sequence[Any]) -> CellNumber:
         seeds_required=len(rows),
         seeds_unknown=unknown if values else 0,
         run_keys=tuple(row.evaluation_key for row in rows),
+        shares_encoder=len({row.encoder_key for row in rows}) < len(rows),
     )
 
 
@@ -258,14 +266,22 @@ class Difference:
 
     Attributes:
         baseline_name: the baseline's display name.
-        repeats_training: whether each seed repeats pretraining. If not, the interval applies only to these encoders.
 
     """
 
     number: CellNumber
     baseline: CellNumber
     baseline_name: str = ""
-    repeats_training: bool = True
+
+    @property
+    def repeats_training(self) -> bool:
+        """Return whether each seed repeats pretraining. If not, an interval applies only to these encoders."""
+        return not (self.number.shares_encoder or self.baseline.shares_encoder)
+
+    @property
+    def are_seeds_alike(self) -> bool:
+        """Return whether the seeds of both sides repeat the same thing: the pretraining, or only the evaluation."""
+        return self.number.shares_encoder == self.baseline.shares_encoder
 
     @property
     def ours(self) -> float | None:
@@ -281,12 +297,12 @@ class Difference:
 
     @property
     def by_seed(self) -> dict[int, float]:
-        others = self.baseline.values
+        others = self.baseline.values if self.are_seeds_alike else {}
         return {seed: value - others[seed] for seed, value in self.number.values.items() if seed in others}
 
     @property
     def is_paired(self) -> bool:
-        return self.number.values.keys() == self.baseline.values.keys()
+        return self.are_seeds_alike and self.number.values.keys() == self.baseline.values.keys()
 
     @property
     def is_complete(self) -> bool:
@@ -295,7 +311,7 @@ class Difference:
 
     @property
     def has_too_few_seeds(self) -> bool:
-        return min(self.number.seeds, self.baseline.seeds) < INTERVAL_SEEDS
+        return min(self.number.seeds, self.baseline.seeds) < INTERVAL_SEEDS or not self.are_seeds_alike
 
     @cached_property
     def interval(self) -> tuple[float, float] | None:
@@ -311,7 +327,7 @@ class Difference:
     @property
     def is_one_run(self) -> bool:
         """Return whether either side has only one pretraining run, so that run-to-run variance is unknown."""
-        return min(self.number.seeds, self.baseline.seeds) < 2 or not self.repeats_training
+        return min(self.number.encoders, self.baseline.encoders) < 2
 
     @property
     def ends(self) -> tuple[float, float]:
@@ -374,9 +390,9 @@ class Difference:
 
     def describe_seeds(self, name: str) -> str:
         """Describe how many seeds are compared, and any problems with them. `name` is the cell's display name."""
-        seeds = self.number.seeds
+        seeds = self.number.encoders
         if not self.is_paired:
-            parts = [f"unpaired, {pluralize(seeds, 'seed')} vs. {self.baseline.seeds}"]
+            parts = [f"unpaired, {pluralize(seeds, 'seed')} vs. {self.baseline.encoders}"]
         elif seeds > 1:
             parts = [f"{seeds} paired seeds"]
         else:
@@ -397,9 +413,8 @@ class Difference:
             amount += f" on {dataset or 'toy data'}"
         details = [self.describe_seeds(name)]
         if self.interval:
-            details.append(f"{INTERVAL_NAME} {self.format_interval()}")
-            if not self.repeats_training:
-                details.append("the seeds repeat only the evaluation")
+            scope = "" if self.repeats_training else " over repeated evaluations"
+            details.append(f"{INTERVAL_NAME} {self.format_interval()}{scope}")
         line = f"{name} vs. {self.baseline_name}: {amount} ({'; '.join(details)})"
         if self.obstacle:
             line += f"; no verdict ({self.obstacle})"

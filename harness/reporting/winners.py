@@ -1,14 +1,14 @@
 """Find an experiment's best cells on the validation split, and detect optima at the edge of the search range."""
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expansion.cell import Cell
+from harness.config.expansion.cell import Cell, group_comparable
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL
-from harness.config.experiment.labels import lower_heading, title_method, title_row, title_settings
+from harness.config.experiment.labels import lower_heading, title_dataset, title_method, title_row, title_settings
 from harness.core.text import join_words
 from harness.reporting.frame import choose_best_cell, score_cells, tabulate_results
 from harness.specs.metric_names import shown_name
@@ -16,9 +16,9 @@ from harness.tracking.results import Results
 
 
 def require_validation_scores(
-    table_spec: TableSpec, cells: Iterable[Cell], choice: str, remedy: str, key: str = "evaluate"
+    table_spec: TableSpec, cells: Sequence[Cell], choice: str, remedy: str, key: str = "evaluate"
 ) -> None:
-    """Raise ConfigError about `key` if one of these cells has no validation score, with which to select `choice`."""
+    """Raise ConfigError about `key` unless these cells have comparable validation scores, to select `choice`."""
     for cell in cells:
         config = cell.evaluation_config
         if config is None or cell.validation_metric:
@@ -32,6 +32,15 @@ def require_validation_scores(
             problem += f", because it trains on {cell.evaluation.data.train}"
             remedy = f"add --set evaluate.data.train=train, or {remedy}"
         raise table_spec.experiment.error(key, f"{problem}; {remedy}")
+    groups = group_comparable(cells)
+    if len(groups) > 1:
+        scores = join_words(describe_score(group[0]) for group in groups)
+        raise table_spec.experiment.error(key, f"cannot choose {choice}: {scores} are not comparable; {remedy}")
+
+
+def describe_score(cell: Cell) -> str:
+    """Name a cell's main score in an error message, as in `linear.top1 on digits`."""
+    return f"{shown_name(cell.test_metric)} on {cell.dataset}" if cell.test_metric else "no evaluation"
 
 
 def list_competing_cells(table_spec: TableSpec) -> dict[str, list[Cell]]:
@@ -84,7 +93,9 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
     experiment = table_spec.experiment
     titles = title_settings(experiment, experiment.varied)
     lines = []
-    for cells in table_spec.swept_rows.values():
+    groups = table_spec.group_competing_cells()
+    has_several_datasets = len({cells[0].dataset for cells in groups}) > 1
+    for cells in groups:
         winner = choose_best_cell(cells, scores)
         if winner is None:
             continue
@@ -97,7 +108,9 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
             if edge and all(combination.get(setting) == value for combination in tied):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
-            lines.append(f"{title_row(experiment, winner.declared)} scores best with {join_words(edges)} tried.")
+            row = title_row(experiment, winner.declared)
+            where = f" on {title_dataset(winner.dataset)}" if has_several_datasets else ""
+            lines.append(f"{row} scores best{where} with {join_words(edges)} tried.")
     return lines
 
 

@@ -24,7 +24,7 @@ from harness.planning.plan import ENDED_STATUSES
 from harness.planning.site import read_site
 from harness.reporting.baseline import find_baseline_cell
 from harness.reporting.requested import list_requested_cells
-from harness.reporting.winners import describe_edges, find_winners, read_scores
+from harness.reporting.winners import describe_edges, find_winners, read_scores, require_validation_scores
 from harness.specs.metric_names import shown_name
 from harness.study.search_descriptions import describe_grid, describe_search
 from harness.tracking.results import Results
@@ -133,6 +133,9 @@ def require_final_table(experiment: Experiment) -> None:
 def find_best_trials(experiment: Experiment, trials: TableSpec, results: Results) -> BestTrials:
     """Choose the best cell of each swept row; raise ConfigError, with the reason, if they are not known."""
     require_final_table(experiment)
+    for cells in trials.swept_rows.values():
+        remedy = f"use the table {trials.name}, which has each method's best row on each dataset"
+        require_validation_scores(trials, cells, f"the rows of {trials.name}{FINAL_SUFFIX}", remedy)
     scores = read_scores(trials, results)
     ranking = dict.fromkeys(trials.cell_ids, -math.inf) | scores  # no score ranks last
     leaders = find_winners(trials, ranking)

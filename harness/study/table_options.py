@@ -17,7 +17,7 @@ from harness.config.find_files import short_name
 from harness.config.saving import experiment_folder, has_edited_file
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import print_notice
-from harness.reporting.baseline import match_baseline_rows
+from harness.reporting.baseline import match_baseline_rows, require_comparison
 from harness.reporting.layouts.added_metrics import check_added_metrics
 from harness.reporting.layouts.experiment_layout import build_layout
 
@@ -97,8 +97,10 @@ def _check_options(experiment: Experiment, table_spec: TableSpec) -> None:
     check_added_metrics(experiment, table_spec.profile)
     if display.labels or not experiment.is_packaged:
         build_layout(table_spec)
-    if display.baseline not in ("", BEST_CELL) and not match_baseline_rows(table_spec):
-        raise experiment.error("baseline", _explain_baseline(table_spec))
+    if display.baseline not in ("", BEST_CELL):
+        if not match_baseline_rows(table_spec):
+            raise experiment.error("baseline", _explain_baseline(table_spec))
+        require_comparison(table_spec)
     # `--differences` for several tables applies to those that have a baseline, so `check_differences` refuses it
     if display.differences and not display.baseline and "differences" not in experiment.origin.new_options:
         raise experiment.error("differences", "needs a baseline")

@@ -1,6 +1,7 @@
 """Define a cell: one configuration of a table, with the runs of each of its seeds."""
 
-from collections.abc import Collection, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -11,11 +12,25 @@ from harness.config.settings.layers import Layer
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import describe_copy_difference
-from harness.specs.metrics import validation_name
+from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 
 EDITED = "edited"  # the value of a `ReplacedSetting` that stands for a whole built-in file
+
+
+class Benchmark(NamedTuple):
+    """What a number measures. Selection, bold and differences compare only numbers with the same benchmark.
+
+    Attributes:
+        metric: its name includes the split, as in `linear_imagenet.valid.top1`.
+        extra_evaluation: empty for a table's first evaluation; two evaluations may give their metrics the same name.
+
+    """
+
+    dataset: str
+    metric: str
+    extra_evaluation: str
 
 
 @dataclass(frozen=True)
@@ -88,6 +103,13 @@ class Cell:
     def validation_metric(self) -> str:
         return self.seeds[0].validation_metric
 
+    def benchmark(self, metric: str) -> Benchmark:
+        """Return what this cell's number in a metric measures."""
+        if self.pretraining and metric.startswith(PRETRAIN_METRIC_PREFIX):
+            return Benchmark(self.pretraining.data.dataset, metric, "")
+        evaluation = self.declared.evaluation_name if self.declared.is_extra_evaluation else ""
+        return Benchmark(self.dataset, metric, evaluation)
+
     @property
     def at_paper_scale(self) -> bool:
         """Return whether the settings and data match the paper, so that the results are comparable."""
@@ -111,6 +133,14 @@ class Rival(NamedTuple):
 
     key: str
     steps: int
+
+
+def group_comparable(cells: Iterable[Cell]) -> list[list[Cell]]:
+    """Divide cells into the groups whose main scores can be compared."""
+    groups = defaultdict[Benchmark, list[Cell]](list)
+    for cell in cells:
+        groups[cell.benchmark(cell.test_metric)].append(cell)
+    return list(groups.values())
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.core.text import escape_controls, join_words
-from harness.reporting.formats.text_table import format_our_number
+from harness.reporting.formats.text_table import describe_hidden_results, format_our_number
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber
@@ -119,6 +119,8 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
     warnings += table.winner_warnings
+    if table.shows_differences and not (table.differences or of_cells):
+        warnings.append("No differences are shown, because the baseline has no results to compare with yet.")
     if table.selection and table.selection.metric in table.layout.metrics:  # otherwise only macros use the winners
         warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.selection.edges]
     for problem, names in names_by_problem.items():
@@ -202,7 +204,7 @@ def _describe_setup(table: Table) -> Iterator[str]:
     if table.origin:
         yield describe_origin(table)
     if table.hidden_cells and any(map(is_test_metric, layout.metrics)):
-        yield "Test results are shown only for each method's best validation score, once all its cells have finished."
+        yield f"{describe_hidden_results(table)}, once all its cells have finished."
     if layout.table == IMAGE_COUNT_TABLE:
         yield f"Our numbers describe {'the toy datasets' if table.is_toy else 'the datasets prepared here'}."
     elif table.is_toy and layout.shows_paper:

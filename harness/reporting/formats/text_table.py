@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Literal
 
+from harness.config.expansion.cell import Benchmark
 from harness.config.experiment.labels import lower_heading, title_dataset
 from harness.reporting.captions import describe_table
 from harness.reporting.frame import MarkCounts
@@ -370,8 +371,7 @@ def _title_dataset(name: str) -> str:
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     """Return the numbers to print in bold: the best of two or more, including ties after rounding.
 
-    Our best number is bold only when the whole group has all its seeds. A group with too few seeds has no bold, even
-    among its published numbers. A difference is bold if it is significant.
+    Our best number is bold only when the whole group has all its seeds. A difference is bold if it is significant.
     """
     best: set[tuple[str, str, Side]] = set()
     if table.shows_differences:
@@ -379,18 +379,29 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
             if difference.is_significant:
                 best.add((difference.number.cell_id, difference.number.metric, "ours difference"))
     for metric, compared in _group_compared_numbers(table):
-        if any(number.cell_id in table.single_runs and number.status != "quoted" for number in compared):
-            continue
         published = {number.cell_id: number.paper.mean for number in compared if number.paper}
-        best.update((cell_id, metric, "paper") for cell_id in _find_best_cells(published, metric))
         measured = [number for number in compared if number.status != "quoted"]
         ours = {
             number.cell_id: number.ours for number in measured if number.ours is not None and not number.lacks_seeds
         }
-        if all(number.cell_id in ours for number in measured):
-            values = ours | published if table.in_papers_shape else ours
-            best.update((cell_id, metric, "ours") for cell_id in _find_best_cells(values, metric))
+        winners = []
+        if len(ours) == len(measured):
+            winners = _find_best_cells(ours | published if table.in_papers_shape else ours, metric)
+        if table.bold_needs_seeds and _rests_on_one_run(table, measured, winners):
+            continue
+        best.update((cell_id, metric, "paper") for cell_id in _find_best_cells(published, metric))
+        best.update((cell_id, metric, "ours") for cell_id in winners)
     return best
+
+
+def _rests_on_one_run(table: Table, numbers: Sequence[CellNumber], winners: Sequence[str]) -> bool:
+    """Return whether a winner, or any row that is trained here, has a single encoder."""
+    for number in numbers:
+        spec = table.cells[number.cell_id].spec
+        has_one_encoder = number.seeds_required == 1 or number.shares_encoder
+        if has_one_encoder and (number.cell_id in winners or (spec and spec.pretraining)):
+            return True
+    return False
 
 
 def _group_compared_numbers(table: Table) -> list[tuple[str, list[CellNumber]]]:
@@ -408,7 +419,19 @@ def _group_compared_numbers(table: Table) -> list[tuple[str, list[CellNumber]]]:
         for row, number in zip(table.rows, numbers, strict=True):
             if number:
                 groups[column.metric, group, row.get(rule.within or "")].append(number)
-    return [(metric, numbers) for (metric, _, _), numbers in groups.items()]
+    return [(metric, part) for (metric, _, _), numbers in groups.items() for part in _split_comparable(table, numbers)]
+
+
+def _split_comparable(table: Table, numbers: Sequence[CellNumber]) -> list[list[CellNumber]]:
+    """Divide numbers by their benchmark. A number without runs, such as a quoted one, belongs to every part."""
+    parts = defaultdict[Benchmark, list[CellNumber]](list)
+    without_runs = []
+    for number in numbers:
+        if spec := table.cells[number.cell_id].spec:
+            parts[spec.benchmark(number.metric)].append(number)
+        else:
+            without_runs.append(number)
+    return [part + without_runs for part in parts.values()] or [without_runs]
 
 
 def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:
@@ -438,8 +461,19 @@ def legend_lines(table: Table) -> list[str]:
     if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
         lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
     if table.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
-        lines.append("Test results are shown only for each method's best validation score.")
+        lines.append(f"{describe_hidden_results(table)}.")
     return lines
+
+
+def describe_hidden_results(table: Table) -> str:
+    scope = " per dataset" if _mixes_datasets(table) else ""
+    return f"Test results are shown only for each method's best validation score{scope}"
+
+
+def _mixes_datasets(table: Table) -> bool:
+    """Return whether the first evaluation of a user's experiment has several datasets."""
+    specs = [cell.spec for cell in table.shown_cells if cell.spec and not cell.spec.declared.is_extra_evaluation]
+    return not table.layout.has_paper and len({spec.dataset for spec in specs}) > 1
 
 
 def _name_metrics(table: Table) -> Iterator[str]:
@@ -490,6 +524,8 @@ def _explain_bold(table: Table) -> Iterator[str]:
         scope += (
             " and method" if rule.within == GROUP_KEY else f" and {lower_heading(table.layout.columns[rule.within])}"
         )
+    if _mixes_datasets(table):
+        scope += " and dataset"
     yield f"Bold: the best value per {scope}."
 
 

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from itertools import chain
 
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL, is_before_training
@@ -122,13 +121,14 @@ def _describe_varied_probes(table_spec: TableSpec) -> Iterator[str]:
 
 
 def _check_cells_can_compete(table_spec: TableSpec) -> None:
-    """Raise ConfigError if the experiment would choose among cells that have no validation score."""
+    """Raise ConfigError if the experiment would choose among cells without comparable validation scores."""
     experiment = table_spec.experiment
-    competing = list(chain.from_iterable(table_spec.group_competing_cells()))
     if experiment.display.shows_trials:
-        require_validation_scores(table_spec, competing, "the best trial", "use another evaluation")
+        for trials in table_spec.swept_rows.values():
+            require_validation_scores(table_spec, trials, "the best trial", "use another evaluation")
     elif experiment.display.test != "all":
-        require_validation_scores(table_spec, competing, "the best row", "show every test result with --test all")
+        for cells in table_spec.group_competing_cells():
+            require_validation_scores(table_spec, cells, "the best row", "show every test result with --test all")
     if experiment.display.baseline == BEST_CELL:
         candidates = list_competing_cells(table_spec)[BEST_CELL]
         require_validation_scores(table_spec, candidates, "the baseline", "name a cell", key="baseline")
