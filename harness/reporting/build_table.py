@@ -52,7 +52,7 @@ from harness.reporting.statistics import (
     wilson_interval,
 )
 from harness.reporting.table import Table, TableCell
-from harness.reporting.winner_warnings import list_winner_warnings, mark_degraded
+from harness.reporting.winner_warnings import list_winner_warnings
 from harness.reporting.winners import list_rival_rows
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
@@ -95,8 +95,6 @@ def build_table(
     if selection and table_spec.experiment.display.shows_trials:
         layout = sort_trials(layout, selection.scores)
     measured = _add_scale(summarize_seeds(frame), table_spec)
-    if not layout.has_paper:  # the papers' ablations are meant to fail
-        measured = mark_degraded(measured, table_spec, results)
     numbers = _place_numbers(layout, measured, hidden_cells, table_spec.profile, prepared)
     if UNTRAINED_CELL not in metrics:  # a sweep has a row for it, and most of the papers' tables have a note
         numbers[UNTRAINED_CELL] = _list_untrained_scores(layout, measured)
@@ -120,7 +118,7 @@ def build_table(
         in_float16=any(getattr(spec, "precision", None) == "float16" for spec in table_spec.runs().values()),
         bold_needs_seeds=not table_spec.experiment.is_packaged,
     )
-    table = replace(table, winner_warnings=tuple(list_winner_warnings(table, table_spec, results)))
+    table = replace(table, winner_warnings=tuple(list_winner_warnings(table, table_spec)))
     table = _add_notes(table, table_spec)
     if table_spec.experiment.display.baseline:
         table = _add_differences(table, table_spec)

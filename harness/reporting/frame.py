@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     import pandas as pd
 
 NOT_RECORDED = "not recorded"  # the state of a finished seed that lacks a metric, such as one that was added later
-# caveats on a number; tables have symbols for the first two, and the notes explain all of them
-MARK_COLUMNS = ("collapsed", "diverged", "not_finite", "trivial", "grid_edge")
+# caveats on a number; tables have symbols for the first four, and the notes explain all of them
+MARK_COLUMNS = ("collapsed", "diverged", "degraded", "near_collapse", "not_finite", "trivial", "grid_edge")
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
 DIFFERENCE_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
 CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
@@ -98,6 +98,7 @@ def tabulate_seed(cell_seed: CellSeed, results: Results, metrics: Iterable[str])
     encoder_flags = encoder.flags if encoder and results.state(encoder.key) != OUTDATED else {}
     evaluation_flags = evaluation.flags if evaluation else {}
     has_only_evaluation_diverged = seed_state == "diverged" and results.state(cell_seed.encoder_key) == "done"
+    diagnosis = results.diagnose(cell_seed.encoder_key) if seed_state == "done" else None
 
     for metric in metrics:
         is_of_pretraining = metric.startswith(PRETRAIN_METRIC_PREFIX)
@@ -129,6 +130,8 @@ def tabulate_seed(cell_seed: CellSeed, results: Results, metrics: Iterable[str])
             "evaluation_key": cell_seed.evaluation_key,
             "collapsed": encoder_flags.get("collapsed", False),
             "diverged": state == "diverged",
+            "degraded": diagnosis is not None and diagnosis.state == "degraded",
+            "near_collapse": diagnosis is not None and diagnosis.is_near_collapse,
             "not_finite": is_score and value is not None and not math.isfinite(value),
             "trivial": is_score and is_trivial,
             "grid_edge": is_score and not is_of_pretraining and evaluation_flags.get(GRID_EDGE_FLAG, False),

@@ -19,7 +19,7 @@ from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.table import Table
 from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
-from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
+from harness.specs.diagnosis import Diagnosis, list_values
 from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
@@ -155,17 +155,11 @@ class LearningSummary:
 
 def summarize_learning(key: str, results: Results) -> LearningSummary | None:
     """Diagnose a pretraining run; return None if it has logged nothing yet, has failed or is outdated."""
-    state = results.state(key)
-    if state not in ("running", "done", "diverged"):
-        return None
-    reports = [point.metrics for point in results.curve(key) if not point.is_brief]
-    diagnosis = diagnose_pretraining(reports, state)
+    diagnosis = results.diagnose(key)
     if diagnosis is None:
         return None
-    record = results.record(key)
-    if record and state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
-        diagnosis = diagnosis.judge(record.flags["collapsed"])
 
+    reports = [point.metrics for point in results.curve(key) if not point.is_brief]
     changes = {}
     for metric, (heading, number_format) in SHOWN_METRICS.items():
         values = list_values(reports, metric)

@@ -53,8 +53,8 @@ class Diagnosis:
 
     @property
     def is_near_collapse(self) -> bool:
-        """Return whether the run has collapsed, or shows a warning sign of collapse."""
-        return self.state == "collapsed" or any(self._describe_signs_of_collapse())
+        """Return whether the run shows a warning sign of collapse, but has not collapsed."""
+        return self.state != "collapsed" and any(self._describe_signs_of_collapse())
 
     def judge(self, has_collapsed: bool) -> Diagnosis:
         """Return the diagnosis of a run that is past its start."""

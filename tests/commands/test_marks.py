@@ -15,13 +15,12 @@ import harness
 from harness.cli import main
 from harness.config.expansion.expand import expand_table
 from harness.reporting.formats.notes import MEANINGS
-from harness.reporting.frame import MARK_COLUMNS
 from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.messages import mentions
 from tests.support.yaml_files import edit_yaml
 
 TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"
-# what the record of a seed's evaluation must say for each mark
+# what the record of a seed's evaluation must say for each mark; study/test_winners.py has the marks from curves
 CAUSES: dict[str, dict[str, Any]] = {
     "collapsed": {},
     "diverged": {"state": "diverged", "results": {}},
@@ -64,7 +63,7 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
         assert "(5/6) † 1/6 ‡ 1/6" in text
     assert "(5/6) $\\dagger$ 1/6 $\\ddagger$ 1/6" in (out / "table5b.tex").read_text()
     for text in (texts[2], (out / "supporting" / "table5b.notes.md").read_text()):
-        for mark in MARK_COLUMNS:
+        for mark in CAUSES:
             assert any(mentions(line, MEANINGS[mark], "BYOL", 1, 6) for line in html.unescape(text).splitlines())
     for mark in ("not_finite", "trivial", "grid_edge"):
         assert any(mentions(line, MEANINGS[mark], "BYOL") for line in texts[0].splitlines())

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
 from harness.cli import main
@@ -40,6 +41,17 @@ def find_lines(start: str, text: str) -> list[str]:
     return [line for line in text.splitlines() if start in line]
 
 
+def assert_marked(mark: str, sign: str, latex: str, methods: list[str]) -> None:
+    """Check that all files, and the results in Python, give one of two seeds of exactly these methods a mark."""
+    for name, written in (("mine.md", sign), ("mine.best.md", sign), ("mine.best.tex", latex)):
+        rows = find_lines(f"{written} 1/2", (FOLDER / name).read_text())
+        assert [re.findall(r"\w+", row)[0] for row in rows] == methods, name
+    for name in ("mine.csv", "mine.best.csv", "supporting/mine.best.details.csv"):
+        names = pd.read_csv(FOLDER / name).query(f"{mark} == 1")["name"]
+        assert [name.partition(",")[0] for name in names] == methods
+    assert list(Study("mine").results().query(mark)["method"].unique()) == methods
+
+
 def test_a_winner_below_the_untrained_encoder_or_degraded_is_named_but_the_advice_is_not_typeset(
     write_record: Write,
 ) -> None:
@@ -67,6 +79,7 @@ def test_a_winner_that_is_close_to_collapse_is_named(write_record: Write, rank: 
     assert mentions(warning, NEAR_COLLAPSE, "BYOL", 1, 2)
     assert "SimCLR" not in warning
     assert NEAR_COLLAPSE in (FOLDER / "supporting" / "mine.best.notes.md").read_text()
+    assert_marked("near_collapse", "¶", r"\P{}", ["BYOL"])
 
 
 def test_sound_winners_get_no_warning(write_record: Write) -> None:
@@ -97,9 +110,7 @@ def test_a_degraded_row_is_marked_unless_its_fall_is_noise(write_record: Write, 
     finish_sweep(write_record, byol=55, simclr=60, untrained=50)
     let_degrade("simclr-base_lr0.2", seed=1, images=images)
     assert bool(Study("mine").report().warnings) == is_degraded
-    for name, sign in (("mine.md", "§"), ("mine.best.md", "§"), ("mine.best.tex", r"\S{}")):
-        marked = find_lines(f"{sign} 1/2", (FOLDER / name).read_text())
-        assert ["SimCLR" in row for row in marked] == [True] * is_degraded, name
+    assert_marked("degraded", "§", r"\S{}", ["SimCLR"] * is_degraded)
 
 
 def test_only_the_trials_say_which_way_to_change_a_setting(write_record: Write) -> None:

@@ -27,6 +27,7 @@ from harness.reporting.figures.drawing import (
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
 from harness.reporting.formats.csv_files import join_rows
+from harness.reporting.formats.text_table import SIGN_MEANINGS
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.replacements import describe_scale
 from harness.reporting.table import Table
@@ -149,8 +150,10 @@ def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
     is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported"])
     is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
-        "The projections collapsed in at least one seed": ours["collapsed"] > 0,
-        "Diverged in at least one seed": ours["diverged"] > 0,
+        f"{meaning[0].upper()}{meaning[1:]} in at least one seed": ours[mark] > 0
+        for mark, meaning in SIGN_MEANINGS.items()
+    }
+    reasons |= {
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),
         "Points that share a run with another point": is_shared & ours["y"].notna(),

@@ -14,6 +14,7 @@ from matplotlib.patches import Wedge
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.custom_rows import CUSTOM_PREFIX
 from harness.reporting.figures.colours import choose_colour
+from harness.reporting.formats.text_table import SIGNS
 from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
 from harness.reporting.table import Table
 from harness.specs.metric_names import shown_name
@@ -234,7 +235,7 @@ class Plotter:
         else:
             status = "partial" if has_values else "pending"
         score = self._read_ours(table_id, cell_id, self.tables[table_id].layout.metrics[0])
-        marks = {mark: score.get(mark) for mark in ("collapsed", "diverged")}
+        marks = {mark: score.get(mark) for mark in SIGNS}
         return self._locate(table_id, cell_id, metric) | {"status": status, "run_keys": " ".join(keys)} | marks
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from harness.config.expansion.seen_labels import has_seen_labels
 from harness.config.experiment.cells import is_before_training
 from harness.core.text import escape_controls
+from harness.reporting.formats.text_table import SIGNS
 from harness.reporting.frame import MARK_COLUMNS, name_columns
 from harness.reporting.layouts.table_layout import NO_GROUP, TableLayout, cells_by_group
 from harness.reporting.statistics import CellNumber
@@ -17,7 +18,7 @@ from harness.specs.metric_names import shown_name
 
 Fields = dict[str, object]
 
-CELL_COLUMNS = ("seeds", "status", "collapsed", "diverged", "evaluated_on", "profile")
+CELL_COLUMNS = ("seeds", "status", *SIGNS, "evaluated_on", "profile")
 NUMBER_ENDINGS = ("", "_half_range", "_std", "_paper", "_paper_half_range")
 DIFFERENCE_ENDINGS = ("_difference", "_difference_low", "_difference_high", "_paper_difference")
 DETAIL_COLUMNS = (
@@ -104,8 +105,7 @@ def _list_numbers(table: Table, cell: TableCell, metrics: dict[str, str]) -> Fie
     return fields | {
         "seeds": weakest.seeds,
         "status": weakest.status,
-        "collapsed": max(number.collapsed for number in numbers),
-        "diverged": max(number.diverged for number in numbers),
+        **{mark: cell.count_marks(mark) for mark in SIGNS},
         "evaluated_on": cell.spec.dataset if cell.spec else None,
         "profile": table.profile,
     }

@@ -16,6 +16,7 @@ MEANINGS = {
     "collapsed": "The projections collapsed",
     "diverged": "Diverged (counted as chance level for accuracies, and excluded from other means)",
     "degraded": "The kNN accuracy fell during pretraining",
+    "near_collapse": "The projections are close to collapse",
     "not_finite": "NaN or infinite (counted as a failed seed)",
     "trivial": "No better than a prediction that ignores the image",
     "grid_edge": "The best evaluation hyperparameter is the smallest or largest value tried",

@@ -27,11 +27,13 @@ from harness.specs.kinds import get_metric
 from harness.specs.metrics import is_test_metric
 
 MISSING_TEXT = "--"
-SIGNS = {"collapsed": "†", "diverged": "‡", "degraded": "§"}  # all other marks are only in the notes and in the details
+# all other marks are only in the notes and in the details
+SIGNS = {"collapsed": "†", "diverged": "‡", "degraded": "§", "near_collapse": "¶"}
 SIGN_MEANINGS = {
     "collapsed": "the projections collapsed",
     "diverged": "diverged",
     "degraded": "kNN accuracy fell during pretraining",
+    "near_collapse": "the projections are close to collapse",
 }
 DIFFERENT_SIGN = "≠"
 QUOTED_SIGN = "*"
