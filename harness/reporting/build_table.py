@@ -3,12 +3,14 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from operator import attrgetter
 from typing import Any
 
 from harness.config.expansion.cell import Cell, ReplacedSetting
 from harness.config.expansion.descriptions import (
     describe_conversions,
+    describe_evaluation_notes,
     describe_label_use,
     describe_methods,
     describe_partial_batches,
@@ -102,7 +104,6 @@ def build_table(
     cells = {cell.id: cell for cell in _describe_cells(layout, table_spec, results)}
     for cell_id, own in numbers.items():
         cells[cell_id] = replace(cells.get(cell_id, TableCell(id=cell_id)), numbers=own)
-    seeds = len(table_spec.seeds)
     table = Table(
         layout,
         "" if table_spec.ignores_profile else table_spec.profile,
@@ -112,7 +113,7 @@ def build_table(
         figure=lay_out_figure(layout, table_spec),
         rival_rows=rival_rows,
         scale_note=_describe_scale(layout, table_spec),
-        fewer_seeds=(seeds, table_spec.seeds_declared) if seeds < table_spec.seeds_declared else None,
+        declared_seeds=table_spec.seeds_declared if len(table_spec.seeds) < table_spec.seeds_declared else None,
         exported_commits=_list_exported_commits(cells.values(), results),
         tuned_on=table_spec.tuned_on,
         in_float16=any(getattr(spec, "precision", None) == "float16" for spec in table_spec.runs().values()),
@@ -279,7 +280,7 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
     notes += describe_accepted_code(remarks)
     methods = [*describe_methods(table_spec), *describe_unapplied_settings(table_spec)]
     test_sets = list(_describe_small_test_sets(table))
-    evaluations = dict.fromkeys(cell.evaluation_config.note for cell in table_spec.cells if cell.evaluation_config)
+    evaluations = list(describe_evaluation_notes(table_spec))
     if table_spec.experiment.is_final_table:  # it goes into a paper, which describes its methods in the text
         legend = [*layout.legend, *test_sets]
         notes += [*methods, *evaluations, table_spec.note]
@@ -324,14 +325,14 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     baseline = find_baseline_cell(table_spec)
     baseline_names = names if baseline and baseline.id != baseline.row else methods
     simclr_variant = layout.simclr if display.baseline == "simclr" else ""
+    differences = compare_with_baseline(table_spec, [*table.numbers.values(), *table.untrained.values()])
+    baseline_label = _find_baseline_label(layout, differences) if layout.has_paper else ""
 
     cells = dict(table.cells)
     main: dict[str, Difference] = {}
-    for found in compare_with_baseline(table_spec, [*table.numbers.values(), *table.untrained.values()]):
+    for found in differences:
         cell = cells[found.number.cell_id]
-        baseline_id = found.baseline.cell_id
-        name = display.labels.get(baseline_id, "SimCLR") if simclr_variant else baseline_names[baseline_id]
-        difference = replace(found, baseline_name=name)
+        difference = replace(found, baseline_name=baseline_label or baseline_names[found.baseline.cell_id])
         cells[cell.id] = replace(cell, differences={**cell.differences, found.number.metric: difference})
         if not simclr_variant or "byol" in cell.id.split("_") or cell.id in layout.custom_rows:
             main.setdefault(cell.id, difference)
@@ -350,6 +351,19 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
         shows_differences=display.differences and not display.shows_trials,
         simclr_variant=simclr_variant,
     )
+
+
+def _find_baseline_label(layout: TableLayout, differences: Sequence[Difference]) -> str:
+    """Return the label that all baseline cells have, and no cell that is compared with them; empty if there is none."""
+    labels = defaultdict[str, list[object]](list)
+    for cell_id, (row, group) in layout.locate_cells().items():
+        labels[cell_id] = [*map(row.get, layout.columns), layout.group_title(group)]
+    of_baselines = [labels[difference.baseline.cell_id] for difference in differences]
+    of_others = [label for difference in differences for label in labels[difference.number.cell_id]]
+    for label in chain(*of_baselines):
+        if isinstance(label, str) and label not in of_others and all(label in own for own in of_baselines):
+            return label
+    return ""
 
 
 def _name_datasets(cell: TableCell) -> tuple[str, str]:

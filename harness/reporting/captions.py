@@ -1,7 +1,7 @@
 """Write the caption of a table: its subject, and the setup that produced our numbers."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from harness.reporting.layouts.protocol_tables import (
     AUGMENTATION_TABLE,
@@ -74,20 +74,26 @@ def list_conditions(table: Table) -> Iterator[str]:
         yield "hyperparameters tuned on this table"
 
 
+def describe_seeds(counts: Collection[int]) -> str:
+    """Say how many seeds the numbers of a table or the points of a figure have."""
+    if max(counts) == 1:
+        return "1 seed"
+    if min(counts) == max(counts):
+        return f"mean of {max(counts)} seeds"
+    return f"mean of {min(counts)} to {max(counts)} seeds"
+
+
 def _describe_seeds(table: Table) -> str:
-    """Say how many seeds our numbers have, and what ± means; the notes name the cells that have fewer."""
-    numbers = [number for number in table.numbers.values() if number.seeds_required]
+    """Say how many finished seeds our numbers have, and what ± means; the notes name the cells that have fewer."""
+    numbers = [number for number in table.numbers.values() if number.values]
     if not numbers:
         return ""
-    shown = [number for number in numbers if number.values or number.diverged]
-    *fewer, most = sorted({number.seeds_required for number in shown or numbers})
-    seeds = "1 seed" if most == 1 else f"mean of {most} seeds"
-    if any(number.lacks_seeds for number in numbers):
-        seeds = f"mean of up to {most} seeds"
-    if fewer:
-        seeds = f"{fewer[0]} to {most} seeds per result"
-    elif table.fewer_seeds:
-        seeds += f" instead of {table.fewer_seeds[1]}"
+    seeds = describe_seeds([number.encoders for number in numbers])
+    most = max(number.seeds for number in numbers)
+    if most > 1 and all(number.encoders == 1 for number in numbers):
+        seeds += f", evaluated up to {most} times"
+    if table.declared_seeds:
+        seeds += f" instead of {table.declared_seeds}"
     if most == 1:
         return seeds
     return f"{seeds}, ± {_explain_spread(table, numbers)}"

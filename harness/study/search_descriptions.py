@@ -6,7 +6,6 @@ from typing import Any
 from harness.config.expansion.descriptions import describe_tuning, name_some_rows
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import lower_heading, title_settings
-from harness.config.find_files import short_name
 from harness.config.settings.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.text import join_words, pluralize
 
@@ -22,12 +21,7 @@ def describe_search(search: SearchConfig, trials: TableSpec) -> str:
 
 def describe_grid(sweep: TableSpec) -> str:
     """Describe the number of configurations per method, and the values that were tried."""
-    tried = {}
-    for setting in sweep.experiment.varied:
-        cells = [cell for cell in sweep.cells if setting in cell.swept_settings]
-        if cells:
-            tried[setting] = list(dict.fromkeys(cell.labels.columns[setting] for cell in cells))
-    ranges = _describe_ranges(tried, sweep)
+    ranges = _describe_ranges({}, sweep)
     pairs = " (some only in fixed combinations)" if sweep.experiment.paired else ""
     counts = describe_tuning(sweep, "configuration")
     return f"Selected on the validation split from {counts}: {'; '.join(ranges)}{pairs}."
@@ -39,16 +33,20 @@ def _trains(table_spec: TableSpec) -> bool:
 
 
 def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], trials: TableSpec) -> list[str]:
-    """Describe the values of each setting, and name the methods that have it if others do not."""
-    titles = title_settings(trials.experiment, trials.experiment.varied)
+    """Describe each setting by its range in `space`, or else by the labels of the values that were tried."""
     tuned = [cell for cell in trials.cells if cell.declared.trial]
     texts = []
-    for setting, options in space.items():
-        title = lower_heading(titles[setting])
-        if rows := name_some_rows([cell for cell in tuned if setting in cell.swept_settings], tuned):
+    for setting, heading in title_settings(trials.experiment, trials.experiment.varied).items():
+        cells = [cell for cell in tuned if setting in cell.swept_settings]
+        if not cells:
+            continue
+        title = lower_heading(heading)
+        if rows := name_some_rows(cells, tuned):
             title += f" of {rows}"
-        if isinstance(options, list):
-            texts.append(f"{title} among {join_words(map(short_name, options))}")
+        options = space.get(setting)
+        if not isinstance(options, SearchRange):
+            labels = dict.fromkeys(cell.labels.columns[setting] for cell in cells)
+            texts.append(f"{title} among {join_words('none' if label is None else label for label in labels)}")
             continue
         if options.complement:
             title = f"1 - {title}"

@@ -1,6 +1,6 @@
 """Name the cells of a table: by the user's labels, or else by what differs between the cells."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
@@ -15,12 +15,14 @@ from harness.config.experiment.labels import (
     describe_values,
     name_value,
     spell_value,
+    title_dataset,
     title_row,
     title_settings,
     value_to_label,
 )
-from harness.config.find_files import short_name
+from harness.config.find_files import USUAL_EVALUATIONS, short_name
 from harness.core.formulas import to_plain_text
+from harness.core.text import join_words
 
 MAX_DISTINGUISHING_SETTINGS = 2  # how many settings a name lists to tell two recipes of one method apart
 # the settings that characterise a recipe, which are preferred in row names
@@ -34,14 +36,26 @@ def label_cells(experiment: Experiment, cells: Sequence[Cell], paper_names: Mapp
 
 
 def title_evaluations(experiment: Experiment, cells: Iterable[Cell]) -> dict[str, str]:
-    """Return the column heading of each evaluation file. Evaluations of the same kind are named after their files."""
-    configs = {cell.declared.evaluation_name: cell.evaluation_config for cell in cells}
-    uses = Counter(config.heading for config in configs.values() if config)
+    """Return the column heading of each evaluation file: its kind, and what tells it from others of that kind.
+
+    The name of a file comes last, because it may name a dataset that a profile or an option has replaced.
+    """
+    kinds = {}
+    datasets = defaultdict[str, dict[str, None]](dict)
+    for cell in cells:
+        config = cell.evaluation_config
+        file = cell.declared.evaluation_name
+        kinds[file] = (config.heading or config.title.capitalize()) if config else "No evaluation"
+        datasets[file][title_dataset(cell.dataset)] = None
     headings = {}
-    for file, config in configs.items():
-        name = short_name(file)
-        heading = config.heading if config and uses[config.heading] == 1 else ""
-        headings[file] = experiment.display.labels.get(name, heading or name.replace("_", " ").capitalize())
+    for file, kind in kinds.items():
+        heading = kind
+        others = [other for other in kinds if other != file and kinds[other] == kind]
+        if any(datasets[other] != datasets[file] for other in others):
+            heading += f" on {join_words(datasets[file])}"
+        if any(datasets[other] == datasets[file] for other in others) and file not in USUAL_EVALUATIONS.values():
+            heading += f" ({short_name(file)})"
+        headings[file] = experiment.display.labels.get(short_name(file), heading)
     return headings
 
 

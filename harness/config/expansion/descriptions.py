@@ -7,7 +7,7 @@ from harness.config.expansion.cell import Cell
 from harness.config.expansion.seen_labels import has_seen_labels
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import UNTRAINED_CELL
-from harness.config.experiment.labels import title_dataset, title_settings, value_to_label
+from harness.config.experiment.labels import lower_heading, title_dataset, title_settings, value_to_label
 from harness.config.settings.layers import BN_BATCH_SIZE
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.text import escape_controls, join_words, pluralize
@@ -70,6 +70,19 @@ def describe_methods(table_spec: TableSpec) -> Iterator[str]:
             parts.append(f"custom linear probe ({probe})")
         if parts:
             yield escape_controls(f"{name}: {'; '.join(parts)}.")
+
+
+def describe_evaluation_notes(table_spec: TableSpec) -> Iterator[str]:
+    """Yield the notes of the evaluations. A note that does not hold for all cells names those for which it does."""
+    configs = [(cell.dataset, cell.evaluation_config) for cell in table_spec.cells if cell.evaluation_config]
+    for note in dict.fromkeys(config.note for _, config in configs if config.note):
+        noted = [(dataset, config) for dataset, config in configs if config.note == note]
+        if len(noted) == len(configs):
+            yield note
+        else:
+            titles = join_words(dict.fromkeys(config.title for _, config in noted))
+            datasets = join_words(dict.fromkeys(title_dataset(dataset) for dataset, _ in noted))
+            yield f"For {titles} on {datasets}, {lower_heading(note)}"
 
 
 def describe_label_use(table_spec: TableSpec) -> list[str]:

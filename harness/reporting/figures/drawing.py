@@ -2,7 +2,7 @@
 
 import io
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -96,15 +96,6 @@ class FigureFile:
     caption: str
     paths: tuple[Path, ...]
     notes: tuple[str, ...] = ()
-
-
-def describe_seeds(counts: Collection[int]) -> str:
-    """Say how many seeds the points of a figure have."""
-    if max(counts) == 1:
-        return "1 seed"
-    if min(counts) == max(counts):
-        return f"mean of {max(counts)} seeds"
-    return f"mean of {min(counts)} to {max(counts)} seeds"
 
 
 def describe_error_bars(shows_std: bool) -> str:

@@ -14,13 +14,13 @@ from harness.config.expansion.descriptions import describe_label_use
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import title_dataset
 from harness.core.text import join_words
+from harness.reporting.captions import describe_seeds
 from harness.reporting.figures.colours import GREY
 from harness.reporting.figures.drawing import (
     STYLE,
     Drawing,
     add_legend,
     describe_error_bars,
-    describe_seeds,
     list_notes,
     make_figure,
 )
@@ -128,8 +128,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, drawn: pd.DataFrame, data
         facts = [scale] if scale else facts
     if any(table.in_float16 for table in tables):
         facts.append("float16")
-    seeds = [len(keys.split()) for keys in ours["run_keys"][ours["form"] != "beyond"]] or [1]
-    facts.append(describe_seeds(seeds))
+    facts.append(describe_seeds([int(seeds) for seeds in ours["seeds"].dropna()] or [1]))
     if any(table.is_toy for table in tables):
         caption += f". Our results use a toy setup ({', '.join(facts)}) and are not comparable with the paper's."
     else:

@@ -21,10 +21,10 @@ from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
 
 # `of` is ours or paper, and `row` is the name of the cell's row in its table. `form` is points, curve, beyond (one
-# seed, after the last epoch that all have reached) or ring.
+# seed, after the last epoch that all have reached) or ring. `seeds` counts the runs that a mean is taken over.
 POINT_COLUMNS = [
     *("series", "of", "row", "x_title", "x", "y_title", "y", "low", "high"),
-    *("form", "table", "cell", "metric", "status", "run_keys"),
+    *("form", "table", "cell", "metric", "status", "seeds", "run_keys"),
 ]
 MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
 PAPER_STYLE: dict[str, Any] = {"linestyle": (0, (3, 1.5)), "markersize": 6, "markerfacecolor": "white", "zorder": 1.9}
@@ -112,7 +112,7 @@ class Plotter:
         shared = seeds.dropna()
         means = pd.DataFrame({"y": shared.mean(axis=1), "low": shared.min(axis=1), "high": shared.max(axis=1)})
         rows = means.rename_axis("x").reset_index() if len(means) else [{"x": 0}]
-        line = self._keep(axes, rows, series=label, of="ours", form="curve", **origin)
+        line = self._keep(axes, rows, series=label, of="ours", form="curve", seeds=len(seeds.columns), **origin)
         every = max(1, len(line) // 6)
         first = list(self.styles).index(label) * every // 4 % every  # no marker hides another
         axes.plot(line["x"], line["y"], markersize=3.5, markevery=(first, every), **style)
@@ -197,7 +197,12 @@ class Plotter:
         number = self.tables[table_id].numbers.get((cell_id, metric))
         if number is None:  # a table of which only some cells are requested lacks the others
             return {"status": "quoted" if cell_id in self.tables[table_id].layout.quoted else "pending"}
-        point = {"status": number.status, "run_keys": " ".join(number.run_keys), **number.marks}
+        point = {
+            "status": number.status,
+            "seeds": number.encoders,
+            "run_keys": " ".join(number.run_keys),
+            **number.marks,
+        }
         if number.ours is not None:
             point["y"] = number.ours
         if number.error_bar:

@@ -18,14 +18,13 @@ from matplotlib.transforms import offset_copy
 from harness.config.experiment.cells import is_before_training
 from harness.config.experiment.labels import METHOD_COLUMN, describe_values, is_latex
 from harness.config.settings.search import SearchRange
-from harness.reporting.captions import list_conditions
+from harness.reporting.captions import describe_seeds, list_conditions
 from harness.reporting.figures.colours import GREY, choose_colour
 from harness.reporting.figures.drawing import (
     STYLE,
     Drawing,
     add_legend,
     describe_error_bars,
-    describe_seeds,
     fit_label,
     list_notes,
     make_figure,
@@ -101,7 +100,7 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
 
 def _describe_figure(table: Table, sweep: SweepFigure, picture: Figure, scored: pd.DataFrame) -> str:
     """Return the subject of a figure, followed by the seeds that its points have, and what its error bars mean."""
-    facts = "; ".join(filter(None, (*list_conditions(table), describe_seeds(list(scored["seeds"])))))
+    facts = "; ".join(filter(None, (*list_conditions(table), describe_seeds(list(scored["encoders"])))))
     description = f"{sweep.caption}. {facts[0].upper()}{facts[1:]}."
     has_bars = any(len(bars.get_paths()) for axes in picture.axes for bars in axes.collections)
     has_bands = any(axes.patches for axes in picture.axes)
@@ -176,6 +175,7 @@ def tabulate_cells(table: Table, sweep: SweepFigure) -> pd.DataFrame:
             "low": low,
             "high": high,
             "seeds": number.seeds,
+            "encoders": number.encoders,
             "seeds_required": number.seeds_required,
             "lacks_seeds": number.lacks_seeds,
             "settings": set(labels),

@@ -276,12 +276,13 @@ def _describe_encoders(table: Table) -> Iterator[str]:
 
 def _describe_seeds(table: Table) -> Iterator[str]:
     """Yield notes on fewer seeds than planned, and on the cells that have fewer seeds than others."""
-    if table.fewer_seeds:
-        yield f"Our numbers use {table.fewer_seeds[0]} of {table.fewer_seeds[1]} seeds."
+    finished = max((number.seeds for number in table.numbers.values()), default=0)
+    if table.declared_seeds and finished:
+        yield f"Our numbers use {finished} of {table.declared_seeds} seeds."
     cells_by_seeds = defaultdict[int, list[str]](list)
     for number in table.numbers.values():
-        if number.seeds_required:
-            cells_by_seeds[number.seeds_required].append(number.cell_id)
+        if number.values:
+            cells_by_seeds[number.encoders].append(number.cell_id)
     for seeds in sorted(cells_by_seeds)[:-1]:
         count = "One seed" if seeds == 1 else f"{seeds} seeds"
         yield f"{count}: {'; '.join(table.layout.short_names(cells_by_seeds[seeds]))}."

@@ -92,9 +92,9 @@ def test_the_uniformity_of_projections_never_stands_in_rafts_tables(name: str) -
 
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
     made = table(seeds=1, cell_id="nopred_ema_beta1")
-    (line,) = notes_lost(made, replace(made, fewer_seeds=None))
+    (line,) = notes_lost(made, replace(made, declared_seeds=None))
     assert mentions(line, 1, 3)
-    assert table().fewer_seeds is None
+    assert table().declared_seeds is None
 
 
 def test_rows_with_fewer_seeds_are_named(example_table: Build) -> None:
