@@ -273,8 +273,10 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
         *layout.notes,
         *(table.selection.edges if table.selection else ()),
         *describe_mixed_versions(remarks, layout),
-        *describe_conversions(table_spec),
     ]
+    conversions = {repr(cell.deviations.from_files) for cell in table_spec.compared_cells}
+    if len(conversions) == 1 or not layout.differing_settings:  # otherwise one line would mix the rows
+        notes += describe_conversions(table_spec)
     if not table.exported_commits:  # for an exported file, `describe_origin` reports the change
         notes += describe_changed_code(remarks)
     notes += describe_accepted_code(remarks)

@@ -12,7 +12,7 @@ from harness.core.files import write_atomically
 from harness.core.paths import definitions_root
 from harness.reporting.formats.csv_files import join_rows
 from harness.reporting.formats.latex import escape_latex
-from harness.reporting.formats.markdown import escape_markdown, join_columns, pad_column
+from harness.reporting.formats.markdown import escape_markdown, render_rows
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.statistics import INTERVAL_NAME, CellNumber, Difference, Verdict, qualify_verdict
 from harness.reporting.table import Table
@@ -246,8 +246,7 @@ def render_findings_csv(judgements: Sequence[Judgement]) -> str:
 
 def render_findings_markdown(judgements: Sequence[Judgement], profile: str) -> str:
     rows = [HEADINGS, *map(format_judgement, judgements)]
-    columns = [pad_column(heading, map(escape_markdown, texts)) for heading, *texts in zip(*rows, strict=True)]
-    return f"**{escape_markdown(caption_findings(profile))}**\n\n{join_columns(columns)}\n\n{LEGEND}\n"
+    return f"**{escape_markdown(caption_findings(profile))}**\n\n{render_rows(rows)}\n\n{LEGEND}\n"
 
 
 def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:

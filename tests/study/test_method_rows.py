@@ -107,8 +107,10 @@ def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path)
     column = _pretrainings(resolved)["custom.mine_512"].schedule
     assert (column.epochs, column.batch_size, column.bn_batch_size) == (300, 4096, 512)
     (layout,) = resolved.layouts.values()
-    _, of_recipe, of_table, on_tuning, *_ = layout.notes
-    assert re.findall(r"\w+\.\w+", of_recipe) == ["optimizer.base_lr", "0.03"]
+    _, of_table, on_tuning, *_ = layout.notes
+    values = {setting: own for setting, _, own in layout.differing_settings}
+    assert values["optimizer.base_lr"] == "0.03"
+    assert not any(setting.startswith("schedule.") for setting in values)
     assert mentions(of_table, "schedule.epochs", "schedule.batch_size", "schedule.bn_batch_size")
     assert on_tuning == layout.custom_row.method_note
 
@@ -119,10 +121,13 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     (layout,) = resolved.layouts.values()
     assert mentions(layout.caption, "MoCo", "mine")
     digest = hash_code(moco.read_bytes())[:16]
-    assert mentions(layout.notes[0], "MoCo", "moco.py", digest, "temperature", 0.2, "queue", 65536)
-    assert mentions(layout.notes[1], "moco", "crop_scale", "flip_prob", "batch_size", 256, 128, "base_lr", 0.03)
-    _, training = (note for note in layout.notes if mentions(note, "mine"))
-    assert mentions(training, "BYOL")
+    assert mentions(layout.notes[0], "MoCo", "moco.py", digest)
+    (table_spec,) = resolved.table_specs
+    trained = table_spec.find_cell("custom.moco").pretraining
+    values = {setting: of_moco for setting, _, of_moco, _ in layout.differing_settings}
+    assert float(values["optimizer.base_lr"]) == pytest.approx(trained.optimizer.base_lr, rel=1e-3)
+    for name in ("temperature", "queue"):
+        assert values[f"objective.settings.{name}"] == str(trained.objective.settings[name])
 
 
 def test_the_caption_tells_a_method_with_a_recipe_from_one_without(tmp_path: Path) -> None:
@@ -160,7 +165,7 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     (own_note,) = {cell.declared.method.note for cell in table_spec.cells if cell.declared.method}
     (line,) = (line for line in text.splitlines() if own_note in line)
     assert mentions(line, 10, 100) == has_probe, "the range of the probe's learning rates"
-    assert any(mentions(note, "MoCo", "BYOL") for note in layout.notes) != has_probe
+    assert any(row[0] == "evaluate.learning_rates" for row in layout.differing_settings) == has_probe
 
 
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write_record: Callable[..., Record]) -> None:

@@ -49,7 +49,7 @@ def describe_conversions(table_spec: TableSpec, *, only_own: bool = False) -> li
             part += " and so on"
         parts.append(part)
     if only_own and len(parts) > _MOST_OWN_SETTINGS:
-        parts[_MOST_OWN_SETTINGS:] = [f"{len(parts) - _MOST_OWN_SETTINGS} more (listed in the report's notes)"]
+        parts[_MOST_OWN_SETTINGS:] = [f"{len(parts) - _MOST_OWN_SETTINGS} more"]
     return [f"The {table_spec.profile} profile changes {'; '.join(parts)}."] if parts else []
 
 

@@ -38,6 +38,8 @@ _SETTING_TITLES = {
     "objective.beta": "β",
     "objective.cross_model": "Cross-model weight",
     "objective.name": "Objective",
+    "objective.scaled": "Loss scaling",
+    "objective.target": "Target network",
     "data.views": "Augmentations",
     "optimizer.base_lr": "Base learning rate",
     "optimizer.name": "Optimizer",

@@ -1,7 +1,7 @@
 """Render a table and its notes as Markdown, and a table in the same layout for a terminal."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from harness.core.formulas import split_scripts, to_plain_text
 from harness.core.text import escape_controls
@@ -31,10 +31,10 @@ def render_for_terminal(table: Table) -> list[str]:
 
 def _render_table(table: Table, write: Write) -> str:
     labels, numbers = list_columns(table)
-    columns = [pad_column(write(column.title), _render_entries(column, write)) for column in labels]
-    columns += [pad_column(write(column.title), _align_points(column, write)) for column in numbers]
+    columns = [_pad_column(write(column.title), _render_entries(column, write)) for column in labels]
+    columns += [_pad_column(write(column.title), _align_points(column, write)) for column in numbers]
 
-    paragraphs = [f"**{write(table.layout.title)}.** {write(write_caption(table))}", join_columns(columns)]
+    paragraphs = [f"**{write(table.layout.title)}.** {write(write_caption(table))}", _join_columns(columns)]
     legend = legend_lines(table)
     if table.in_papers_shape:  # the side-by-side view has its source in the notes
         legend += cite_sources(table.layout)
@@ -43,12 +43,18 @@ def _render_table(table: Table, write: Write) -> str:
     return "\n\n".join(paragraphs) + "\n"
 
 
-def join_columns(columns: Iterable[list[str]]) -> str:
+def render_rows(rows: Iterable[Sequence[str]]) -> str:
+    """Return a table of plain texts, whose first row has the headings."""
+    columns = [map(escape_markdown, column) for column in zip(*rows, strict=True)]
+    return _join_columns(_pad_column(heading, texts) for heading, *texts in columns)
+
+
+def _join_columns(columns: Iterable[list[str]]) -> str:
     """Return the lines of a table with these padded columns."""
     return "\n".join(f"| {' | '.join(cells)} |" for cells in zip(*columns, strict=True))
 
 
-def pad_column(heading: str, texts: Iterable[str]) -> list[str]:
+def _pad_column(heading: str, texts: Iterable[str]) -> list[str]:
     """Return the heading, the rule and the texts of a column, all of one width."""
     typeset = [heading, *texts]
     width = max(map(len, typeset))
@@ -78,6 +84,8 @@ def _render_entries(column: Column, write: Write) -> Iterator[str]:
 def render_notes(table: Table) -> str:
     """Return the notes on a table as a Markdown document, with a list under each heading."""
     lines = [f"# Notes on {escape_markdown(table.layout.title)}", "", _escape_block(describe_table(table))]
+    if rows := table.layout.differing_settings:
+        lines += ["", "## How the rows differ", "", render_rows(rows)]
     for heading, sentences in note_sections(table).items():
         lines += ["", f"## {heading}", ""]
         lines += [f"- {_escape_block(sentence)}" for sentence in sentences]

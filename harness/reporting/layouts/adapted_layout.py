@@ -13,7 +13,6 @@ from harness.config.experiment.cells import UNTRAINED_CELL, CustomCell
 from harness.config.experiment.custom_rows import CUSTOM_PREFIX, find_own_encoder
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import UNTRAINED_TITLE, describe_values, title_settings, value_to_label
-from harness.config.find_files import is_file_name, short_name
 from harness.config.settings.profile import replace_bfloat16
 from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.table_layout import (
@@ -261,8 +260,10 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
     for custom in customs:
         if custom.method:
             yield escape_controls(_describe_code(custom.label, custom.method))
-        if custom.method or custom.recipe or custom.overruled:
-            yield from map(escape_controls, _describe_training(custom))
+        if custom.overruled:
+            yield escape_controls(
+                f"The table overrides {join_words(custom.overruled)} in the recipe of {custom.label}."
+            )
         if custom.first_cell.pretraining is None:
             yield (
                 f"{custom.label} is evaluated like BYOL's encoder, but may differ from it in size and "
@@ -274,36 +275,4 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
 
 def _describe_code(label: str, method: MethodFile) -> str:
     origin = f"{method.name} in {Path(method.file).name} (SHA-256 {method.sha256[:_HASH_DIGITS]})"
-    if method.settings:
-        origin += ", with " + ", ".join(f"{name} {value}" for name, value in method.settings.items())
     return f"{label} is {origin}; the paper has no numbers for it."
-
-
-def _describe_training(custom: _CustomRow) -> Iterator[str]:
-    """Yield how the training of a row differs from BYOL's, in its file and at this profile."""
-    label = custom.label
-    here = {replaced.setting: replaced.here for replaced in custom.first_cell.deviations.from_paper}
-    recipe = ", ".join(_describe_setting(name, value, here) for name, value in custom.recipe.items())
-    if recipe and custom.first_cell.deviations.from_byols_probe:
-        yield f"{label} is pretrained with its own recipe: {recipe}."
-    elif recipe:
-        yield f"{label} is evaluated like BYOL, but pretrained with its own recipe: {recipe}."
-    elif custom.first_cell.deviations.from_byols_probe:
-        yield f"{label} is pretrained like BYOL."
-    else:
-        yield f"{label} is pretrained and evaluated like BYOL."
-    if custom.overruled:
-        yield f"The table overrides {join_words(custom.overruled)} in the recipe of {label}."
-
-
-def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> str:
-    """Format a recipe's setting with the value that the profile uses: `schedule.batch_size 256 (here 128)`."""
-    if is_file_name(value):  # its path depends on where the experiment is saved
-        value = short_name(value)
-    if name in here:
-        used = f"{here[name]:g}" if isinstance(here[name], float) else here[name]
-        return f"{name} {value} (here {used})"
-    parts = dict.fromkeys(setting.rpartition(".")[2] for setting in here if setting.startswith(f"{name}."))
-    if parts:
-        return f"{name} {value} (here with different {join_words(parts)})"
-    return f"{name} {value}"

@@ -1,16 +1,31 @@
-"""Find the settings in which the rows of a table differ, although no column shows them."""
+"""Find the settings in which the rows of a table differ, although no column shows them.
 
+The caption names these settings, and a small table in the notes has their values.
+"""
+
+import re
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
-from typing import Any
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import asdict, is_dataclass
+from typing import Any, NamedTuple
 
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.descriptions import abbreviate
 from harness.config.expansion.expand import declared_cell_ids
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.labels import lower_heading, title_settings, value_to_label
+from harness.config.experiment.labels import (
+    METHOD_COLUMN,
+    describe_values,
+    join_titles,
+    lower_heading,
+    title_settings,
+    value_to_label,
+)
+from harness.config.find_files import short_name
 from harness.config.settings.names import EVALUATION_PREFIX
-from harness.core.text import join_words
+from harness.core.text import join_words, shorten_hashes
+from harness.reporting.layouts.adapted_layout import add_paper_names
+from harness.specs.run_key import flatten_settings
 
 _PRETRAINING_SIZE = "data.image_size"
 _EVALUATION_SIZE = "evaluate.data.image_size"
@@ -22,90 +37,182 @@ USUALLY_EQUAL = {
     _EVALUATION_SIZE: _PRETRAINING_SIZE,
     "evaluate.data.dataset": "data.dataset",
 }
-_OF_SEVERAL_METHODS = ("objective.tau_base", "objective.temperature")  # the rest of an objective defines its method
-_IDENTIFIERS = ("kind", "seed", "recipe_version", "version", "split_id", "store", "is_toy", "method")
+# settings that identify something, or that follow from a setting that is shown
+_UNSHOWN = re.compile(
+    r"(?!objective\.settings)(.*\.)?(kind|seed|recipe_version|version|split_id|store|is_toy)"
+    r"|objective\.(predictor|method\..*)"
+    r"|model\.(weights|definition)\.(?!tensors_sha256|definition_sha256).*"
+)
+# details that are not worth a line merely because some rows lack them
+_DETAILS = re.compile(r"objective\.beta|data\.views\.(further\.\w+\.(?!count|size)|transform\.(?!sha256)).*")
+_OF_BUILT_IN_LOSS = ("objective.beta", "objective.normalization", "objective.scaled")
+_ABSENT = "--"
+_MOST_COLUMNS = 4  # with more rows to compare, the settings become the columns if there are fewer of them
+
+
+class _Differing(NamedTuple):
+    """A setting that differs, with its value in the cells to which it applies, by the id of their main cell."""
+
+    name: str
+    values: dict[str, Any]
+    evaluation: str
 
 
 def describe_differences(table_spec: TableSpec) -> str:
     """Return a sentence such as `The rows also differ in encoder (Theirs: resnet18) and projector.`, or none."""
-    experiment = table_spec.experiment
-    differing = _find_differing(table_spec.all_cells, experiment.varied)
-    if experiment.table:  # the paper's labels say how its own rows differ
-        papers_ids = declared_cell_ids(experiment.table)
-        papers_cells = [cell for cell in table_spec.all_cells if cell.row in papers_ids or cell.is_untrained_baseline]
-        for setting in _find_differing(papers_cells, experiment.varied):
-            differing.pop(setting, None)
-
+    table_spec, cells = _choose_cells(table_spec)
+    topics = []
     parts = []
-    for setting, title in title_settings(experiment, differing).items():
-        name = "pretraining image size" if setting == _PRETRAINING_SIZE else lower_heading(title)
-        if setting not in _WITH_VALUES:
-            parts.append(name)
-        elif values := _list_values(setting, differing[setting], table_spec):
-            parts.append(f"{name} ({values})")
-    return f"The rows also differ in {join_words(sorted(parts))}." if parts else ""
+    for setting in _find_differing(cells, table_spec):
+        if setting.name in _WITH_VALUES:
+            title = join_titles(table_spec.experiment, [setting.name])
+            if values := _list_values(setting, table_spec):
+                parts.append(f"{'pretraining ' if setting.name == _PRETRAINING_SIZE else ''}{title} ({values})")
+        elif _are_distinct(setting.values) or not setting.name.startswith("objective."):  # or it defines one method
+            topics.append(re.sub(r"^(data\.views|model\.\w+)\..*", r"\1", setting.name))
+    parts += map(lower_heading, title_settings(table_spec.experiment, topics).values())
+    return f"The rows also differ in {join_words(sorted(set(parts)))}." if parts else ""
 
 
-def _find_differing(cells: Sequence[Cell], varied: Sequence[str]) -> dict[str, list[Cell]]:
-    """Return the settings that differ, each with the cells that have it. All settings of the views count as one."""
-    # within a row, a difference follows from the swept values
-    first_cells = {(cell.row, cell.declared.evaluation_name): cell for cell in reversed(cells)}.values()
-    settings = dict.fromkeys(_WITH_VALUES) | dict.fromkeys(name for cell in first_cells for name in cell.settings)
-    differing: dict[str, list[Cell]] = {}
+def tabulate_settings(table_spec: TableSpec) -> tuple[tuple[str, ...], ...]:
+    """Return the headings and rows of a table with the values that differ; cells with equal values appear once.
+
+    >>> from harness.study.study import Study
+    >>> (table_spec,) = Study(["byol", "simclr"]).resolved.table_specs
+    >>> headings, *rows = tabulate_settings(table_spec)
+    >>> headings, [row for row in rows if row[0] == "objective.target"]
+    (('Setting', 'BYOL', 'SimCLR'), [('objective.target', 'ema', 'online')])
+    """
+    table_spec, cells = _choose_cells(table_spec)
+    experiment = table_spec.experiment
+    settings = [setting for setting in _find_differing(cells, table_spec) if setting.name not in experiment.varied]
+    groups = defaultdict[tuple[str, tuple[str, ...]], list[Cell]](list)  # by row and values
+    for cell in cells:
+        values = [setting.values.get(cell.id, _ABSENT) for setting in settings]
+        if any(cell.id in setting.values for setting in settings):
+            groups[cell.row, tuple(shorten_hashes(value_to_label(value)) for value in values)].append(cell)
+    if not groups:
+        return ()
+
+    names = []
     for setting in settings:
-        topic = ".".join(setting.split(".")[: 3 if setting.startswith(("evaluate.data", "objective.")) else 2])
-        is_swept = any(f"{setting}.".startswith(f"{name}.") for name in varied)
-        if (is_swept and setting not in _WITH_VALUES) or any(word in _IDENTIFIERS for word in topic.split(".")):
-            continue
-        groups = defaultdict[Hashable, list[Cell]](list)
-        compared = cells if setting in _WITH_VALUES else first_cells
-        for cell in compared:
-            groups[_find_group(setting, cell)].append(cell)
-        groups.pop(None, None)
-        for group in groups.values():
-            if len({repr(_read(setting, cell)) for cell in group}) > 1 and not _repeats_another(setting, group):
-                differing.setdefault(topic, group)
-    return differing
+        is_ambiguous = setting.evaluation and len({cell.declared.evaluation_name for cell in cells}) > 1
+        names.append(f"{setting.name} ({short_name(setting.evaluation)})" if is_ambiguous else setting.name)
+    rows = [(_name_group(group, table_spec), *texts) for (_, texts), group in groups.items()]
+    if len(rows) > max(len(names), _MOST_COLUMNS):
+        return ("Row", *names), *rows
+    return tuple(zip(("Setting", *names), *rows, strict=True))
 
 
-def _find_group(setting: str, cell: Cell) -> Hashable:
-    """Return a value that is equal for the cells among which a setting is compared; None if the cell lacks it."""
-    if setting.startswith(EVALUATION_PREFIX):
-        return cell.declared.evaluation_name if cell.evaluation_config else None
-    if setting in (*_WITH_VALUES, *_OF_SEVERAL_METHODS):
-        return None if _read(setting, cell) is None else "all"
-    if cell.pretraining is None:
-        return None
-    if setting.startswith("objective."):
-        return cell.declared.recipe, repr(cell.pretraining.objective.method)
-    return "all"
+def _name_group(cells: Sequence[Cell], table_spec: TableSpec) -> str:
+    """Name some cells of one row by their method and, unless they are the whole row, by their common swept values."""
+    first = cells[0]
+    if first.declared.custom or not first.declared.trial:
+        return _name_cell(first)
+    labels = first.labels.columns
+    common = {}
+    if len(cells) < len(table_spec.swept_rows[first.row]):
+        for setting, title in title_settings(table_spec.experiment, first.swept_settings).items():
+            if all(cell.labels.columns[setting] == labels[setting] for cell in cells):
+                common[title] = labels[setting]
+    return ", ".join(filter(None, (str(labels[METHOD_COLUMN]), describe_values(common))))
 
 
-def _read(setting: str, cell: Cell) -> Any:
-    """Return the value of a setting. Imported and untrained encoders have a network too."""
-    encoder, width, _ = cell.encoder.architecture
-    of_encoder = {"model.encoder": encoder, "model.width": width, _PRETRAINING_SIZE: cell.deviations.pretraining_size}
-    return of_encoder.get(setting, cell.settings.get(setting))
+def _name_cell(cell: Cell) -> str:
+    return cell.labels.row if cell.declared.custom else cell.labels.full
 
 
-def _repeats_another(setting: str, cells: Sequence[Cell]) -> bool:
-    """Return whether a setting always equals another. Of the two image sizes, the one that all rows have is stated."""
-    other = (USUALLY_EQUAL | {_PRETRAINING_SIZE: _EVALUATION_SIZE, _EVALUATION_SIZE: ""}).get(setting)
-    return bool(other) and all(_read(setting, cell) == _read(str(other), cell) for cell in cells)
+def _choose_cells(table_spec: TableSpec) -> tuple[TableSpec, Sequence[Cell]]:
+    """Return the table with the names of its cells, and the cells to compare.
+
+    The paper's labels say how its own rows differ. So a row that is added to its table is compared with only one of
+    them: the cell that it repeats, or else the first.
+    """
+    if not table_spec.experiment.table:
+        return table_spec, table_spec.all_cells
+    papers_rows = declared_cell_ids(table_spec.experiment.table)
+    added: dict[str, Cell] = {}
+    for cell in table_spec.all_cells:
+        if not (cell.row in papers_rows or cell.is_untrained_baseline):
+            added.setdefault(cell.declared.custom.row if cell.declared.custom else cell.row, cell)
+    if not added:
+        return table_spec, ()
+    rows = {cell.row for cell in added.values()}
+    rows |= {cell.declared.custom.byol_cell_id if cell.declared.custom else papers_rows[0] for cell in added.values()}
+    named = add_paper_names(table_spec)
+    return named, [cell for cell in named.all_cells if cell.row in rows]
 
 
-def _list_values(setting: str, cells: Sequence[Cell], table_spec: TableSpec) -> str:
+def _find_differing(cells: Sequence[Cell], table_spec: TableSpec) -> Iterator[_Differing]:
+    """Yield the settings that differ among the networks, among the pretraining runs, or within an evaluation."""
+    networks = {}
+    pretrainings = {}
+    evaluations = defaultdict[str, dict[str, dict[str, Any]]](dict)
+    for cell in cells:
+        main_id = cell.declared.main_id
+        encoder, width, _ = cell.encoder.architecture
+        networks[main_id] = {"model.encoder": encoder, "model.width": width}
+        if cell.pretraining:
+            pretrainings[main_id] = _list_pretraining_settings(cell)
+        if size := cell.deviations.pretraining_size:
+            networks[main_id][_PRETRAINING_SIZE] = size
+        if is_dataclass(cell.evaluation_config):  # a cell without an evaluation has None
+            settings = flatten_settings(asdict(cell.evaluation_config), EVALUATION_PREFIX)
+            evaluations[cell.declared.evaluation_name][main_id] = dict(settings)
+
+    stated = {name for cell in cells for name in cell.settings if not _DETAILS.fullmatch(name)}  # without defaults
+    found = [*_compare(networks), *_compare(pretrainings, stated)]
+    for evaluation, settings_by_cell in evaluations.items():
+        found += _compare(settings_by_cell, evaluation=evaluation)
+    values = {setting.name: setting.values.items() for setting in found}
+    # of the two image sizes, the one that all rows have is stated
+    repeated = USUALLY_EQUAL | {_PRETRAINING_SIZE: _EVALUATION_SIZE, _EVALUATION_SIZE: ""}
+    for setting in found:
+        is_swept = any(f"{setting.name}.".startswith(f"{name}.") for name in table_spec.experiment.varied)
+        repeats_another = setting.values.items() <= values.get(repeated.get(setting.name, ""), {}.items())
+        if not repeats_another and (not is_swept or setting.name in _WITH_VALUES):
+            yield setting
+
+
+def _list_pretraining_settings(cell: Cell) -> dict[str, Any]:
+    """Return the settings of a cell's pretraining, with their defaults. A setting without effect is left out."""
+    settings = dict(flatten_settings(asdict(cell.encoder)))
+    left_out = set(_WITH_VALUES)  # they are compared among all networks
+    if method := cell.declared.method:
+        settings["objective.name"] = method.name
+        left_out.update(method.unused, _OF_BUILT_IN_LOSS)
+    return {name: value for name, value in settings.items() if value is not None and name not in left_out}
+
+
+def _compare(
+    settings_by_cell: Mapping[str, Mapping[str, Any]], stated: Container[str] = (), evaluation: str = ""
+) -> Iterator[_Differing]:
+    """Yield the settings that have several values, and those among `stated` that only some of the cells have."""
+    values_by_name = defaultdict[str, dict[str, Any]](dict)
+    for cell_id, settings in settings_by_cell.items():
+        for name, value in settings.items():
+            values_by_name[name][cell_id] = value
+    for name, values in sorted(values_by_name.items()):
+        is_lacking = name in stated and len(values) < len(settings_by_cell)
+        if (is_lacking or _are_distinct(values)) and not _UNSHOWN.fullmatch(name):
+            yield _Differing(name, values, evaluation)
+
+
+def _are_distinct(values: Mapping[str, Any]) -> bool:
+    return len(set(map(repr, values.values()))) > 1
+
+
+def _list_values(setting: _Differing, table_spec: TableSpec) -> str:
     """Return a text such as `Theirs: 224; others: 32`, without the cells whose labels show the value."""
     names_by_value = defaultdict[Any, dict[str, None]](dict)
     is_complete = True
-    for cell in cells:
-        value = _read(setting, cell)
-        swept = {setting, USUALLY_EQUAL.get(setting, setting)} & cell.declared.combination.keys()
-        if any(_read(name, cell) == value for name in swept):
+    for cell_id, value in setting.values.items():
+        cell = table_spec.find_cell(cell_id)
+        swept = {setting.name, USUALLY_EQUAL.get(setting.name)} & cell.declared.combination.keys()
+        if setting.name in swept or any(cell.declared.combination[str(name)] == value for name in swept):
             is_complete = False
         else:
-            labels = table_spec.find_cell(cell.declared.main_id).labels
-            names_by_value[value_to_label(value)][labels.row if cell.declared.custom else labels.full] = None
+            names_by_value[value_to_label(value)][_name_cell(cell)] = None
 
     rarest_first = sorted(names_by_value.items(), key=lambda item: len(item[1]))
     parts = [f"{abbreviate(names)}: {value}" for value, names in rarest_first]

@@ -20,7 +20,7 @@ from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.formulas import is_harmless_latex
 from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
 from harness.reporting.layouts.added_metrics import add_metrics
-from harness.reporting.layouts.differences import describe_differences
+from harness.reporting.layouts.differences import describe_differences, tabulate_settings
 from harness.reporting.layouts.published_numbers import read_published
 from harness.reporting.layouts.sweep_layout import derive_layout, find_matrix_axis, list_axes
 from harness.reporting.layouts.table_layout import (
@@ -62,6 +62,7 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
         metric_titles=layout.metric_titles | {metric: titles[metric] for metric in metrics if metric in titles},
         differences=describe_differences(table_spec),
+        differing_settings=tabulate_settings(table_spec),
         custom_caption=experiment.display.caption,
         raw_latex=_list_raw_latex(experiment),
         tuning=experiment.origin.tuning,

@@ -16,7 +16,7 @@ from harness.config.experiment.labels import (
     value_to_label,
 )
 from harness.config.settings.names import EVALUATION_PREFIX
-from harness.config.settings.profile import LENGTH_RULES, replace_bfloat16
+from harness.config.settings.profile import replace_bfloat16
 from harness.core.text import join_words
 from harness.reporting.layouts.differences import USUALLY_EQUAL
 from harness.reporting.layouts.table_layout import (
@@ -30,7 +30,6 @@ _MENTIONED_SETTINGS = ("model.encoder", WEIGHTS, "data.image_size", "schedule.ep
 
 def write_sweep_caption(table_spec: TableSpec, shown: Sequence[Cell]) -> str:
     """Return what is compared, followed by the training and the evaluation of the cells that are shown."""
-    experiment = table_spec.experiment
     cells = [cell for cell in shown if not cell.is_untrained_baseline]
     pretrainings = [cell.pretraining for cell in cells if cell.pretraining]
     setup = []
@@ -40,8 +39,6 @@ def write_sweep_caption(table_spec: TableSpec, shown: Sequence[Cell]) -> str:
     setup.append(_describe_evaluations(cells, {spec.data.dataset for spec in pretrainings}))
     if fixed := _describe_fixed_settings(table_spec):
         setup.append(fixed)
-    if adapted := _list_adapted_settings(table_spec):
-        setup.append(f"{join_titles(experiment, adapted)} adapted to the number of steps")
     return f"{_describe_topic(table_spec)} ({', '.join(setup)})"
 
 
@@ -131,17 +128,3 @@ def _describe_fixed_settings(table_spec: TableSpec) -> str:
         rows = name_some_rows(applying, cells)
         parts.append(f"{part} for {rows}" if rows else part)
     return ", ".join(parts)
-
-
-def _list_adapted_settings(table_spec: TableSpec) -> list[str]:
-    """Return the settings that the profile adapts to the training length and that no column shows."""
-    adapted = []
-    for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
-        if any(f"{setting}.".startswith(f"{name}.") for name in table_spec.experiment.varied):
-            continue
-        for cells in table_spec.swept_rows.values():
-            values = {cell.settings.get(setting) for cell in cells} - {None}
-            if len(values) > 1:
-                adapted.append(setting)
-                break
-    return adapted

@@ -158,6 +158,7 @@ class TableLayout(DeclaredLayout):
         paper_table: the id of the paper's table that this layout is based on, if any.
         legend: the few notes that are needed to read the numbers correctly; they are printed below the table.
         differences: a sentence for the caption, with the settings that differ between rows but have no column.
+        differing_settings: the headings and rows of a table with the values of these settings, for the notes.
         custom_caption: the user's caption, which replaces `caption` and the description of the setup.
         wide: whether the LaTeX float spans both columns of a two-column paper even if it would fit into one.
         tuned_columns: the label columns of a table of winners that show the selected hyperparameters.
@@ -174,6 +175,7 @@ class TableLayout(DeclaredLayout):
     paper_table: str = ""
     legend: tuple[str, ...] = ()
     differences: str = ""
+    differing_settings: tuple[tuple[str, ...], ...] = ()
     custom_caption: str = ""
     wide: bool = False
     tuned_columns: tuple[str, ...] = ()

@@ -51,7 +51,7 @@ function show() {
     number.closest("tr").hidden = !rows.has(number.closest("tr"));
   }
   for (const article of document.querySelectorAll("article")) {
-    article.hidden = !all && !article.querySelector("tbody tr:not([hidden])");
+    article.hidden = !all && !article.querySelector("table:not(.settings) tbody tr:not([hidden])");
     const fold = article.parentElement.closest("details"); // around the tables at the end of the page
     if (fold) [fold.hidden, fold.open] = [article.hidden, !all];
   }
@@ -229,12 +229,12 @@ filter.hidden = !document.querySelector("#tables article");
 filter.addEventListener("change", show);
 filter.addEventListener("reset", () => setTimeout(show));
 filter.querySelector("[type=reset]").hidden = true;
-document.querySelectorAll("article table").forEach(makeSortable);
+document.querySelectorAll("article table:not(.settings)").forEach(makeSortable);
 for (const number of numbers) {
   const button = number.querySelector("button");
   if (button) button.addEventListener("click", () => open(number));
 }
-for (const row of document.querySelectorAll("article tbody tr")) {
+for (const row of document.querySelectorAll("article table:not(.settings) tbody tr")) {
   const box = make("input", { type: "checkbox", "aria-label": `Compare ${row.dataset.name}` });
   box.addEventListener("change", showPicked);
   row.cells[0].prepend(box);

@@ -176,16 +176,16 @@ def test_a_zero_learning_rate_or_zero_steps_skips_scaling() -> None:
         (
             "laptop",
             "paired: {schedule.epochs: [10, 40], objective.tau_base: [0.5, 0.9]}",
-            ["objective.tau_base", "optimizer.trust_coefficient"],
+            ["optimizer.trust_coefficient"],
         ),
-        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", ["optimizer.base_lr"]),
+        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", []),
         ("imagenet", "grid: {schedule.epochs: [10, 40]}", []),
     ],
 )
 def test_a_caption_lists_length_dependent_settings(profile: str, declared: str, named: list[str]) -> None:
     """Check that a sweep over epochs says, once, that its rows also differ in the trust coefficient and τ."""
     sweep = merge_keys(Experiment(name="a", recipe="byol_r50_300ep"), yaml.safe_load(f"{{{declared}}}"), {})
-    caption = build_layout(expand_experiment(sweep, profile)).caption
+    caption = build_layout(expand_experiment(sweep, profile)).differences
     titles = title_settings(sweep, ["optimizer.base_lr", "optimizer.trust_coefficient", "objective.tau_base"])
     for setting, title in titles.items():
         assert caption.count(lower_heading(title)) == named.count(setting), setting

@@ -55,6 +55,12 @@ def read_points(drawing: Drawing, **equal: object) -> pd.DataFrame:
     return points
 
 
+@pytest.mark.parametrize("figure", ["3b", "7"], ids=["points", "curves"])
+def test_a_caption_counts_only_the_seeds_that_are_drawn(figure: str) -> None:
+    drawing = draw(select(figure, seeds=3), state=lambda _, seed: "pending" if seed else "done")
+    assert re.findall(r"(\d+) seeds?", drawing.caption) == ["1"]
+
+
 @cache
 def reproduce(figure: str) -> Drawing:
     return draw(select(figure), results=Reproduction(select(figure)))

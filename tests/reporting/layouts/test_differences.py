@@ -8,6 +8,7 @@ import pytest
 
 from harness.config.expansion.descriptions import describe_unapplied_settings
 from harness.config.expansion.expand import expand_table
+from harness.reporting.formats.markdown import render_notes
 from harness.reporting.layouts.differences import describe_differences
 from harness.study.study import Study
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder
@@ -61,7 +62,7 @@ def test_two_methods_state_a_setting_of_the_objective_that_both_have() -> None:
 
 @pytest.mark.parametrize(
     "grid",
-    [{"batch_size": [32, 64]}, {"augmentations": ["byol", "crop_only"]}, {"backbone": ["resnet18", "resnet34"]}],
+    [{"bn_batch_size": [32, 64]}, {"augmentations": ["byol", "crop_only"]}, {"backbone": ["resnet18", "resnet34"]}],
     ids=lambda grid: next(iter(grid)),
 )
 def test_what_a_column_shows_is_not_repeated(grid: dict[str, Any]) -> None:
@@ -77,6 +78,46 @@ def test_the_untrained_row_is_named_if_it_has_only_one_of_the_swept_sizes() -> N
 @pytest.mark.slow
 def test_the_papers_tables_keep_their_captions() -> None:
     assert {describe_differences(expand_table(table, "laptop")) for table in ("1b", "3", "5b", "16")} == {""}
+
+
+def read_notes(*targets: str, **options: Any) -> str:
+    (table,) = Study(targets, **options).report().tables.values()
+    return render_notes(table)
+
+
+def read_settings(notes: str) -> dict[str, list[str]]:
+    """Return the other texts of each row of the table in the notes, by its first."""
+    rows = [[text.strip() for text in line.split("|")[1:-1]] for line in notes.splitlines() if line.startswith("|")]
+    return {first: others for first, *others in rows}
+
+
+def test_the_target_network_and_the_own_settings_of_each_method_are_stated() -> None:
+    for name, target, setting in (("slow", "ema", "weight=2.0"), ("fast", "online", "margin=0.5")):
+        code = f"def {name}(p1, p2, z1, z2, *, {setting}):\n    return {setting.partition('=')[0]} * (p1 - z2).sum()\n"
+        Path(f"{name}.py").write_text(f"import harness\n\n@harness.method(target='{target}')\n{code}")
+    assert "target network" in describe("slow.py", "fast.py")
+    settings = read_settings(read_notes("slow.py", "fast.py"))
+    assert settings["Setting"] == ["slow", "fast"]
+    assert settings["objective.target"] == ["ema", "online"]
+    assert settings["objective.settings.weight"] == ["2.0", "--"]
+    assert settings["objective.settings.margin"] == ["--", "0.5"]
+    assert "schedule.epochs" not in settings
+
+
+def test_a_value_that_follows_from_a_swept_one_is_given_for_each_swept_value() -> None:
+    grid = {"epochs": [10, 20], "lr": [0.1, 0.2]}
+    settings = read_settings(read_notes("byol", grid=grid))
+    (table_spec,) = Study("byol", grid=grid).resolved.table_specs
+    trained = {
+        cell.settings["schedule.epochs"]: cell.settings["objective.tau_base"] for cell in table_spec.trained_cells
+    }
+    assert [name.split()[-1] for name in settings["Setting"]] == ["10", "20"]
+    assert list(map(float, settings["objective.tau_base"])) == [trained[10], trained[20]]
+
+
+def test_the_changes_of_the_profile_are_listed_only_if_they_hold_for_all_rows() -> None:
+    assert "→" in read_notes("byol", grid={"lr": [0.1, 0.2]})
+    assert "→" not in read_notes("byol", "simclr")
 
 
 def test_a_swept_setting_that_a_method_lacks_does_not_apply_to_any_of_its_trials() -> None:
