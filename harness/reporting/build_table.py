@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain
 from operator import attrgetter
 from typing import Any
 
@@ -20,11 +19,11 @@ from harness.config.expansion.descriptions import (
 )
 from harness.config.expansion.scale_notices import describe_unequal_lengths
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.cells import UNTRAINED_CELL
+from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL
 from harness.config.experiment.encoders import read_description
-from harness.config.experiment.labels import METHOD_COLUMN, title_dataset
-from harness.reporting.baseline import compare_with_baseline, find_baseline_cell
-from harness.reporting.frame import list_hidden_cells, tabulate_results
+from harness.config.experiment.labels import title_dataset
+from harness.reporting.baseline import compare_with_baseline
+from harness.reporting.frame import list_hidden_cells, score_cells, tabulate_results
 from harness.reporting.layouts.experiment_layout import sort_trials
 from harness.reporting.layouts.protocol_tables import (
     IMAGE_COUNT_TABLE,
@@ -32,6 +31,7 @@ from harness.reporting.layouts.protocol_tables import (
     protocol_numbers,
 )
 from harness.reporting.layouts.sweep_figure import lay_out_figure
+from harness.reporting.layouts.sweep_layout import has_candidates
 from harness.reporting.layouts.table_layout import TableLayout, TableRow
 from harness.reporting.replacements import (
     describe_evaluation_scale,
@@ -44,7 +44,6 @@ from harness.reporting.run_remarks import (
     describe_changed_code,
     describe_mixed_versions,
 )
-from harness.reporting.selection import select_winners
 from harness.reporting.statistics import (
     INTERVAL_NAME,
     CellNumber,
@@ -55,7 +54,7 @@ from harness.reporting.statistics import (
 )
 from harness.reporting.table import Table, TableCell
 from harness.reporting.winner_warnings import list_winner_warnings
-from harness.reporting.winners import list_rival_rows
+from harness.reporting.winners import describe_edges, find_winners, list_rival_rows
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
@@ -93,9 +92,12 @@ def build_table(
     frame = tabulate_results(table_spec, results, {UNTRAINED_CELL: layout.metrics, **metrics})
     hidden_cells = list_hidden_cells(table_spec, frame)
     rival_rows = () if table_spec.experiment.is_packaged else list_rival_rows(table_spec)
-    selection = select_winners(layout, table_spec, frame, rival_rows)
-    if selection and table_spec.experiment.display.shows_trials:
-        layout = sort_trials(layout, selection.scores)
+    scores = score_cells(table_spec, frame) if not layout.has_paper and has_candidates(table_spec) else {}
+    winners = {name: cell.id for name, cell in find_winners(table_spec, scores).items()}
+    if rival_rows:
+        winners.pop(BEST_CELL, None)
+    if table_spec.experiment.display.shows_trials:
+        layout = sort_trials(layout, scores)
     measured = _add_scale(summarize_seeds(frame), table_spec)
     numbers = _place_numbers(layout, measured, hidden_cells, table_spec.profile, prepared)
     if UNTRAINED_CELL not in metrics:  # a sweep has a row for it, and most of the papers' tables have a note
@@ -109,7 +111,8 @@ def build_table(
         "" if table_spec.ignores_profile else table_spec.profile,
         cells,
         hidden_cells=hidden_cells,
-        selection=selection,
+        winners=winners,
+        edges=describe_edges(table_spec, scores),
         figure=lay_out_figure(layout, table_spec),
         rival_rows=rival_rows,
         scale_note=_describe_scale(layout, table_spec),
@@ -271,7 +274,7 @@ def _add_notes(table: Table, table_spec: TableSpec) -> Table:
         *describe_untrained_network(table_spec),
         *describe_size_differences(table_spec),
         *layout.notes,
-        *(table.selection.edges if table.selection else ()),
+        *table.edges,
         *describe_mixed_versions(remarks, layout),
     ]
     conversions = {repr(cell.deviations.from_files) for cell in table_spec.compared_cells}
@@ -319,53 +322,27 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
     display = table_spec.experiment.display
     layout = table.layout
     names = layout.cell_names() | {UNTRAINED_CELL: display.labels.get(UNTRAINED_CELL, "the untrained encoder")}
-    methods = dict(names)  # a method's name is enough if it is unambiguous
-    if layout.row_names:
-        methods |= {
-            cell.id: str(cell.labels.columns[METHOD_COLUMN]) for cell in table_spec.cells if cell.labels.columns
-        }
-    baseline = find_baseline_cell(table_spec)
-    baseline_names = names if baseline and baseline.id != baseline.row else methods
     simclr_variant = layout.simclr if display.baseline == "simclr" else ""
     differences = compare_with_baseline(table_spec, [*table.numbers.values(), *table.untrained.values()])
-    baseline_label = _find_baseline_label(layout, differences) if layout.has_paper else ""
+    baselines = {difference.baseline.cell_id for difference in differences}
+    baseline_label = layout.find_label(baselines, unlike={difference.number.cell_id for difference in differences})
 
     cells = dict(table.cells)
     main: dict[str, Difference] = {}
     for found in differences:
         cell = cells[found.number.cell_id]
-        difference = replace(found, baseline_name=baseline_label or baseline_names[found.baseline.cell_id])
+        difference = replace(found, baseline_name=baseline_label or names[found.baseline.cell_id])
         cells[cell.id] = replace(cell, differences={**cell.differences, found.number.metric: difference})
         if not simclr_variant or "byol" in cell.id.split("_") or cell.id in layout.custom_rows:
             main.setdefault(cell.id, difference)
 
-    if len(main) <= MAX_CONCLUSIONS:
-        compared = {*main, *(difference.baseline.cell_id for difference in main.values())}
-        has_distinct_methods = len({methods[cell_id] for cell_id in compared}) == len(compared)
-        subjects = methods if has_distinct_methods else names
-        for cell_id, difference in main.items():
-            if difference.ours is not None:
-                conclusion = difference.describe(subjects[cell_id], *_name_datasets(cells[cell_id]))
-                cells[cell_id] = replace(cells[cell_id], conclusion=conclusion)
-    return replace(
-        table,
-        cells=cells,
-        shows_differences=display.differences and not display.shows_trials,
-        simclr_variant=simclr_variant,
-    )
-
-
-def _find_baseline_label(layout: TableLayout, differences: Sequence[Difference]) -> str:
-    """Return the label that all baseline cells have, and no cell that is compared with them; empty if there is none."""
-    labels = defaultdict[str, list[object]](list)
-    for cell_id, (row, group) in layout.locate_cells().items():
-        labels[cell_id] = [*map(row.get, layout.columns), layout.group_title(group)]
-    of_baselines = [labels[difference.baseline.cell_id] for difference in differences]
-    of_others = [label for difference in differences for label in labels[difference.number.cell_id]]
-    for label in chain(*of_baselines):
-        if isinstance(label, str) and label not in of_others and all(label in own for own in of_baselines):
-            return label
-    return ""
+    for cell_id, difference in main.items():
+        if len(main) <= MAX_CONCLUSIONS:
+            subject = layout.find_label([cell_id], unlike={*main, *baselines} - {cell_id}) or names[cell_id]
+            conclusion = difference.describe(subject, *_name_datasets(cells[cell_id]))
+            cells[cell_id] = replace(cells[cell_id], conclusion=conclusion)
+    has_columns = display.differences and not display.shows_trials
+    return replace(table, cells=cells, shows_differences=has_columns, simclr_variant=simclr_variant)
 
 
 def _name_datasets(cell: TableCell) -> tuple[str, str]:

@@ -15,9 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
-from harness.config.expansion.cell import group_comparable
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.cells import is_before_training
 from harness.core.files import write_atomically
 from harness.core.formulas import split_scripts, to_plain_text
 from harness.reporting.captions import write_caption
@@ -320,15 +318,15 @@ def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int
 
 def _find_best_number(table: Table) -> CellNumber | None:
     """Return the best validation score of a sweep that has all its seeds; None unless all are comparable."""
-    if table.selection is None:
-        return None
     scores = []
-    for number in table.numbers.values():
-        competes = not is_before_training(number.cell_id)
-        if competes and number.metric == table.selection.metric and number.status == "complete":
-            scores.append(number)
-    specs = filter(None, (table.cells[number.cell_id].spec for number in scores))
-    if len(group_comparable(specs)) != 1:
+    benchmarks = set()
+    for cell in table.shown_cells:
+        if cell.spec and not (cell.spec.is_untrained_baseline or cell.spec.declared.is_extra_evaluation):
+            number = cell.numbers.get(cell.spec.validation_metric)
+            if number and number.status == "complete":
+                scores.append(number)
+                benchmarks.add(cell.spec.benchmark(number.metric))
+    if len(benchmarks) != 1:
         return None
     return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours))
 

@@ -6,7 +6,7 @@ docs/protocol.md gives the reasons for the rules.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -164,12 +164,11 @@ def summarize_seeds(frame: pd.DataFrame) -> dict[Place, CellNumber]:
 
 def _combine_rows(rows: Sequence[Any]) -> CellNumber:
     values = {}
-    marks: dict[str, int] = {}
+    marks = Counter[str]()
     unknown = 0
     for row in rows:
         own_marks = [name for name in MARK_COLUMNS if getattr(row, name)]
-        for name in own_marks:
-            marks[name] = marks.get(name, 0) + 1
+        marks.update(own_marks)
         if math.isfinite(row.value):
             values[row.seed] = row.value
         elif not own_marks and row.state != NOT_RECORDED:
@@ -181,7 +180,7 @@ def _combine_rows(rows: Sequence[Any]) -> CellNumber:
         status=_combine_states(states),
         ours=mean(values.values()) if values else None,
         values=values,
-        marks=marks,
+        marks=dict(marks),
         seeds_required=len(rows),
         seeds_unknown=unknown if values else 0,
         run_keys=tuple(row.evaluation_key for row in rows),

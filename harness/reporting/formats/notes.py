@@ -122,8 +122,8 @@ def list_warnings(table: Table, of_cells: Collection[str] = (), *, with_advice: 
     warnings += table.winner_warnings
     if table.shows_differences and not (table.differences or of_cells):
         warnings.append("No differences are shown, because the baseline has no results to compare with yet.")
-    if table.selection and table.selection.metric in table.layout.metrics:  # otherwise only macros use the winners
-        warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.selection.edges]
+    if any(".valid." in metric for metric in table.layout.metrics):  # otherwise only macros use the winners
+        warnings += [f"{edge} {EXTEND_RANGE}" for edge in table.edges]
     for problem, names in names_by_problem.items():
         if len(names) > MOST_WARNED_ROWS:
             names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]

@@ -222,10 +222,9 @@ def _choose_metrics(table_spec: TableSpec, cell: Cell) -> tuple[str, ...]:
     return (validated, tested)
 
 
-def find_validation_metric(table_spec: TableSpec) -> str:
-    """Return the metric by which the cells compete; empty if they have none, or different ones."""
-    metrics = {cell.validation_metric for cell in table_spec.main_cells if _can_win(table_spec, cell)}
-    return metrics.pop() if len(metrics) == 1 else ""
+def has_candidates(table_spec: TableSpec) -> bool:
+    """Return whether any cell competes by its validation score."""
+    return any(_can_win(table_spec, cell) for cell in table_spec.main_cells)
 
 
 def _can_win(table_spec: TableSpec, cell: Cell) -> bool:

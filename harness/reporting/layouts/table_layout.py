@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
+from itertools import chain
 
 from harness.config.expansion.expand import declared_cell_ids
 from harness.config.expansion.resolve import list_metric_names
@@ -286,6 +287,21 @@ class TableLayout(DeclaredLayout):
             else:
                 short_names += [names[cell_id] for cell_id in given_cells]
         return short_names
+
+    def find_label(self, cell_ids: Collection[str], unlike: Collection[str]) -> str:
+        """Return the first label that all these cells have and none of the others has, or else an empty string."""
+        own = []
+        of_others = []
+        for cell_id, (row, group) in self.locate_cells().items():
+            labels = [*map(row.get, self.columns), self.group_title(group)]
+            if cell_id in cell_ids:
+                own.append(labels)
+            elif cell_id in unlike:
+                of_others += labels
+        for label in chain(*own):
+            if isinstance(label, str) and label not in of_others and all(label in labels for labels in own):
+                return label
+        return ""
 
     def name_encoders(self, cell_ids: Collection[str]) -> list[str]:
         """Return readable names for the encoders of the given cells; a custom encoder is named only once."""
