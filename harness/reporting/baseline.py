@@ -15,10 +15,8 @@ from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import DeclaredCell
 from harness.config.experiment.definition import find_recipe
-from harness.core.text import join_words
 from harness.reporting.frame import DIFFERENCE_COLUMNS, MARK_COLUMNS
 from harness.reporting.statistics import CellNumber, Difference, summarize_seeds
-from harness.reporting.winners import describe_score
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
 
@@ -67,7 +65,7 @@ def _match_by_word(rows: Sequence[str], word: str) -> dict[str, str]:
     return baseline_rows
 
 
-def _pair_cells(table_spec: TableSpec, scores: Sequence[tuple[Cell, str]]) -> Iterator[tuple[Cell, Cell, str]]:
+def pair_with_baseline(table_spec: TableSpec, scores: Sequence[tuple[Cell, str]]) -> Iterator[tuple[Cell, Cell, str]]:
     """Yield each cell with its baseline cell and their metric, given the cell and the metric of each number shown.
 
     Among several comparable cells of the baseline row, the baseline is the cell with the same swept values.
@@ -86,27 +84,6 @@ def _pair_cells(table_spec: TableSpec, scores: Sequence[tuple[Cell, str]]) -> It
                 yield cell, baseline, metric
 
 
-def require_comparison(table_spec: TableSpec) -> None:
-    """Raise ConfigError if no cell will be compared with the baseline once all runs have finished."""
-    losers = set()
-    if not (table_spec.shows_all_test_results or find_baseline_cell(table_spec)):
-        for _, *others in table_spec.group_competing_cells():  # it does not matter here which cell wins
-            losers.update(cell.id for cell in others)
-    cells = [cell for cell in table_spec.all_cells if cell.declared.main_id not in losers]
-    if any(_pair_cells(table_spec, [(cell, cell.test_metric) for cell in cells if cell.test_metric])):
-        return
-
-    name = table_spec.experiment.display.baseline
-    baselines = [cell for cell in cells if cell.row == name]
-    scores = dict.fromkeys(map(describe_score, cells))
-    if len(scores) == 1 and len(baselines) > 1:
-        problem = f"no other row has the swept values of {name}; name one of its cells, such as {baselines[0].id}"
-    else:
-        problem = f"no other row has the dataset and metric of {name} (the rows have {join_words(scores)})"
-        problem += "; evaluate the rows alike, or leave out the baseline"
-    raise table_spec.experiment.error("baseline", problem)
-
-
 def compare_with_baseline(table_spec: TableSpec, numbers: Iterable[CellNumber]) -> list[Difference]:
     """Return the differences in test scores or, if no test scores are shown, in validation scores.
 
@@ -117,7 +94,7 @@ def compare_with_baseline(table_spec: TableSpec, numbers: Iterable[CellNumber]) 
     ours = {(number.cell_id, number.metric): number for number in numbers if _is_our_score(number)}
     scores = [(table_spec.find_cell(cell_id), metric) for cell_id, metric in ours]
     differences = []
-    for cell, baseline, metric in _pair_cells(table_spec, scores):
+    for cell, baseline, metric in pair_with_baseline(table_spec, scores):
         differences.append(Difference(ours[cell.id, metric], ours[baseline.id, metric]))
     on_test_split = [difference for difference in differences if is_test_metric(difference.number.metric)]
     return on_test_split or differences

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, is_dataclass
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +12,7 @@ from harness.config.expansion.cell import Cell, CellSeed, group_comparable
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.labels import METHOD_COLUMN, spell_value
 from harness.config.find_files import is_file_name, short_name
-from harness.config.settings.names import EVALUATION_PREFIX, shorten_name
+from harness.config.settings.names import shorten_name
 from harness.specs.datasets import dataset_facts
 from harness.specs.diagnosis import LAST_REPORTS
 from harness.specs.kinds import find_metric, get_metric
@@ -28,7 +27,6 @@ from harness.specs.metrics import (
     outdated_flag,
     trivial_flag,
 )
-from harness.specs.run_key import flatten_settings
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.records import MetricPoint
 from harness.tracking.results import Results, list_scores
@@ -219,9 +217,7 @@ def name_columns(settings: Iterable[str], taken: Iterable[str]) -> dict[str, str
 
 def _list_settings(cell: Cell, swept: Mapping[str, str]) -> dict[str, Any]:
     """Return a cell's settings by their columns, including defaults. Lists become tuples, which pandas can group."""
-    used = dict(flatten_settings(asdict(cell.encoder)))
-    if is_dataclass(cell.evaluation_config):  # a cell without an evaluation has None
-        used.update(flatten_settings(asdict(cell.evaluation_config), EVALUATION_PREFIX))
+    used = cell.settings_with_defaults
     settings = {name: value for name, value in used.items() if name != "seed"}
     for setting, column in swept.items():
         # prefer the swept value, because specs omit the names of views files, and τ = 0

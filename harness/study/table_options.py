@@ -16,10 +16,11 @@ from harness.config.experiment.labels import name_value, value_to_label
 from harness.config.find_files import short_name
 from harness.config.saving import experiment_folder, has_edited_file
 from harness.core.from_dict import unknown_name_message
-from harness.core.text import print_notice
-from harness.reporting.baseline import match_baseline_rows, require_comparison
+from harness.core.text import join_words, print_notice
+from harness.reporting.baseline import find_baseline_cell, match_baseline_rows, pair_with_baseline
 from harness.reporting.layouts.added_metrics import check_added_metrics
 from harness.reporting.layouts.experiment_layout import build_layout
+from harness.reporting.winners import describe_score
 
 
 def drop_inherited_captions(experiment: Experiment) -> Experiment:
@@ -100,7 +101,7 @@ def _check_options(experiment: Experiment, table_spec: TableSpec) -> None:
     if display.baseline not in ("", BEST_CELL):
         if not match_baseline_rows(table_spec):
             raise experiment.error("baseline", _explain_baseline(table_spec))
-        require_comparison(table_spec)
+        _require_comparison(table_spec)
     # `--differences` for several tables applies to those that have a baseline, so `check_differences` refuses it
     if display.differences and not display.baseline and "differences" not in experiment.origin.new_options:
         raise experiment.error("differences", "needs a baseline")
@@ -112,6 +113,27 @@ def _explain_baseline(table_spec: TableSpec) -> str:
     if {name, find_recipe(name, table_spec.experiment.recipe)} & rows.keys():
         return f"{name} is the only method; name one of its cells, such as {table_spec.cells[0].id}"
     return unknown_name_message(name, [*rows, *table_spec.cell_ids], "cell, method or encoder")
+
+
+def _require_comparison(table_spec: TableSpec) -> None:
+    """Raise ConfigError if no cell will be compared with the baseline once all runs have finished."""
+    losers = set()
+    if not (table_spec.shows_all_test_results or find_baseline_cell(table_spec)):
+        for _, *others in table_spec.group_competing_cells():  # it does not matter here which cell wins
+            losers.update(cell.id for cell in others)
+    cells = [cell for cell in table_spec.all_cells if cell.declared.main_id not in losers]
+    if any(pair_with_baseline(table_spec, [(cell, cell.test_metric) for cell in cells if cell.test_metric])):
+        return
+
+    name = table_spec.experiment.display.baseline
+    baselines = [cell for cell in cells if cell.row == name]
+    scores = dict.fromkeys(map(describe_score, cells))
+    if len(scores) == 1 and len(baselines) > 1:
+        problem = f"no other row has the swept values of {name}; name one of its cells, such as {baselines[0].id}"
+    else:
+        problem = f"no other row has the dataset and metric of {name} (the rows have {join_words(scores)})"
+        problem += "; evaluate the rows alike, or leave out the baseline"
+    raise table_spec.experiment.error("baseline", problem)
 
 
 def check_differences(experiments: Iterable[Experiment]) -> None:

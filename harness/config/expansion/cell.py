@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, is_dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -89,6 +89,14 @@ class Cell:
     @property
     def settings(self) -> Mapping[str, Any]:
         return self.seeds[0].settings
+
+    @cached_property
+    def settings_with_defaults(self) -> Mapping[str, Any]:
+        """Return `settings` together with those that a spec's JSON form omits because they have their default."""
+        settings = dict(flatten_settings(asdict(self.encoder)))
+        if is_dataclass(self.evaluation_config):  # a cell without an evaluation has None
+            settings.update(flatten_settings(asdict(self.evaluation_config), EVALUATION_PREFIX))
+        return settings
 
     @property
     def dataset(self) -> str:

@@ -6,7 +6,6 @@ The caption names these settings, and a small table in the notes has their value
 import re
 from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import asdict, is_dataclass
 from typing import Any, NamedTuple
 
 from harness.config.expansion.cell import Cell
@@ -25,7 +24,6 @@ from harness.config.find_files import short_name
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.text import join_words, shorten_hashes
 from harness.reporting.layouts.adapted_layout import add_paper_names
-from harness.specs.run_key import flatten_settings
 
 _PRETRAINING_SIZE = "data.image_size"
 _EVALUATION_SIZE = "evaluate.data.image_size"
@@ -146,19 +144,19 @@ def _choose_cells(table_spec: TableSpec) -> tuple[TableSpec, Sequence[Cell]]:
 def _find_differing(cells: Sequence[Cell], table_spec: TableSpec) -> Iterator[_Differing]:
     """Yield the settings that differ among the networks, among the pretraining runs, or within an evaluation."""
     networks = {}
-    pretrainings = {}
+    pretrainings = defaultdict[str, dict[str, Any]](dict)
     evaluations = defaultdict[str, dict[str, dict[str, Any]]](dict)
     for cell in cells:
         main_id = cell.declared.main_id
         encoder, width, _ = cell.encoder.architecture
         networks[main_id] = {"model.encoder": encoder, "model.width": width}
-        if cell.pretraining:
-            pretrainings[main_id] = _list_pretraining_settings(cell)
         if size := cell.deviations.pretraining_size:
             networks[main_id][_PRETRAINING_SIZE] = size
-        if is_dataclass(cell.evaluation_config):  # a cell without an evaluation has None
-            settings = flatten_settings(asdict(cell.evaluation_config), EVALUATION_PREFIX)
-            evaluations[cell.declared.evaluation_name][main_id] = dict(settings)
+        for name, value in _list_settings(cell).items():
+            if name.startswith(EVALUATION_PREFIX):
+                evaluations[cell.declared.evaluation_name].setdefault(main_id, {})[name] = value
+            elif cell.pretraining and name not in _WITH_VALUES:
+                pretrainings[main_id][name] = value
 
     stated = {name for cell in cells for name in cell.settings if not _DETAILS.fullmatch(name)}  # without defaults
     found = [*_compare(networks), *_compare(pretrainings, stated)]
@@ -174,14 +172,12 @@ def _find_differing(cells: Sequence[Cell], table_spec: TableSpec) -> Iterator[_D
             yield setting
 
 
-def _list_pretraining_settings(cell: Cell) -> dict[str, Any]:
-    """Return the settings of a cell's pretraining, with their defaults. A setting without effect is left out."""
-    settings = dict(flatten_settings(asdict(cell.encoder)))
-    left_out = set(_WITH_VALUES)  # they are compared among all networks
+def _list_settings(cell: Cell) -> dict[str, Any]:
+    """Return the settings that have an effect on a cell, with their defaults."""
+    settings = dict(cell.settings_with_defaults)
     if method := cell.declared.method:
-        settings["objective.name"] = method.name
-        left_out.update(method.unused, _OF_BUILT_IN_LOSS)
-    return {name: value for name, value in settings.items() if value is not None and name not in left_out}
+        settings |= {"objective.name": method.name} | dict.fromkeys((*method.unused, *_OF_BUILT_IN_LOSS))
+    return {name: value for name, value in settings.items() if value is not None}
 
 
 def _compare(

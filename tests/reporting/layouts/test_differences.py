@@ -92,14 +92,15 @@ def read_settings(notes: str) -> dict[str, list[str]]:
 
 
 def test_the_target_network_and_the_own_settings_of_each_method_are_stated() -> None:
-    for name, target, setting in (("slow", "ema", "weight=2.0"), ("fast", "online", "margin=0.5")):
-        code = f"def {name}(p1, p2, z1, z2, *, {setting}):\n    return {setting.partition('=')[0]} * (p1 - z2).sum()\n"
-        Path(f"{name}.py").write_text(f"import harness\n\n@harness.method(target='{target}')\n{code}")
+    for name, target, setting in (("slow", "ema", "weight"), ("fast", "online", "margin")):
+        code = f"def {name}(batch, {setting}: float = 0.5):\n    return {setting} * batch.predictions[0].sum()\n"
+        decorator = f"@method(predictor=True, target='{target}')"
+        Path(f"{name}.py").write_text(f"from harness.methods import method\n\n{decorator}\n{code}")
     assert "target network" in describe("slow.py", "fast.py")
     settings = read_settings(read_notes("slow.py", "fast.py"))
     assert settings["Setting"] == ["slow", "fast"]
     assert settings["objective.target"] == ["ema", "online"]
-    assert settings["objective.settings.weight"] == ["2.0", "--"]
+    assert settings["objective.settings.weight"] == ["0.5", "--"]
     assert settings["objective.settings.margin"] == ["--", "0.5"]
     assert "schedule.epochs" not in settings
 
