@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from operator import attrgetter
 from typing import Any
 
 from harness.config.expansion.cell import Cell, ReplacedSetting
@@ -58,7 +57,6 @@ from harness.reporting.winners import describe_edges, find_winners, list_rival_r
 from harness.specs.datasets import dataset_facts, is_synthetic
 from harness.specs.kinds import get_metric
 from harness.specs.metrics import PRETRAIN_METRIC_PREFIX, is_test_metric
-from harness.specs.pretraining import PretrainSpec
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile
 
@@ -236,16 +234,16 @@ def _find_used_values(cell: Cell, row: TableRow, layout: TableLayout) -> dict[st
         return {}
     used = {}
     for column, setting in layout.shown_settings(cell.id).items():
-        value = _read_setting(cell.pretraining, setting)
+        value = _read_setting(cell, setting)
         if value not in (None, row[column], str(row[column]).lower()):
             used[column] = value
     return used
 
 
-def _read_setting(spec: PretrainSpec, setting: str) -> Any:
-    """Return the value of a setting in a spec, given a path such as `model.projector[-1]`."""
+def _read_setting(cell: Cell, setting: str) -> Any:
+    """Return the value of a cell's setting, given a path such as `model.projector[-1]`."""
     path, _, index = setting.partition("[")
-    value = attrgetter(path)(spec)
+    value = cell.settings_with_defaults[path]
     return value[int(index.removesuffix("]"))] if index else value
 
 

@@ -10,8 +10,8 @@ from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
+    MARK_COLUMNS,
     NO_METRIC,
-    count_marks,
     list_hidden_cells,
     list_reported_metrics,
     tabulate_results,
@@ -76,7 +76,8 @@ def _list_marks(cell_seed: CellSeed, results: Results) -> list[str]:
         metric = find_metric(name)
         if metric and metric.chance(classes) != 100:
             metrics.append(name)
-    return list(count_marks(list(tabulate_seed(cell_seed, results, metrics))))
+    rows = list(tabulate_seed(cell_seed, results, metrics))
+    return [mark for mark in MARK_COLUMNS if any(row[mark] for row in rows)]
 
 
 def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any]:

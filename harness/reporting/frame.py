@@ -157,14 +157,6 @@ def _average_last_reports(curve: Sequence[MetricPoint], metric: str) -> float | 
     return sum(values) / len(values) if values else None
 
 
-def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:
-    counts = {}
-    for mark in MARK_COLUMNS:
-        if count := sum(row[mark] for row in rows):
-            counts[mark] = count
-    return counts
-
-
 def tabulate_curves(table_spec: TableSpec, results: Results) -> pd.DataFrame:
     """Return one row per value logged during pretraining, skipping outdated runs."""
     import pandas as pd  # noqa: PLC0415  # slow to import

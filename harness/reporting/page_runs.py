@@ -15,7 +15,6 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.core.formulas import split_scripts
 from harness.reporting.figures.colours import METHOD_COLOURS, VALUE_COLOURS, choose_colour
 from harness.reporting.formats.text_table import format_signs
-from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.table import Table
 from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
@@ -24,7 +23,7 @@ from harness.specs.kinds import get_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import PICTURE_FILE, MetricPoint, Record
+from harness.tracking.records import FINISHED_STATES, PICTURE_FILE, MetricPoint, Record
 from harness.tracking.results import Results
 
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
@@ -263,13 +262,12 @@ def _describe_cells(
     for cell in table.shown_cells:
         if cell.spec is None:
             continue
-        seeds = [row for cell_seed in cell.spec.seeds for row in tabulate_seed(cell_seed, results, [NO_METRIC])]
-        keys = {seed["seed"]: seed["encoder_key"] for seed in seeds if seed["encoder_key"] in with_curves}
+        keys = {seed.seed: seed.encoder_key for seed in cell.spec.seeds if seed.encoder_key in with_curves}
         if not keys:
             continue
-        known = sum(seed["seed"] in keys or seed["state"] in ("done", "diverged") for seed in seeds)
+        known = sum(seed.seed in keys or results.seed_state(seed) in FINISHED_STATES for seed in cell.spec.seeds)
         described[f"{table_spec.table_id}:{cell.id}"] = {
-            "name": split_scripts(names[cell.id] + format_signs(count_marks(seeds), known)),
+            "name": split_scripts(names[cell.id] + format_signs(cell.marks, known)),
             "colour": colours[cell.id],
             "keys": keys,
         }

@@ -273,11 +273,6 @@ class Difference:
     baseline_name: str = ""
 
     @property
-    def repeats_training(self) -> bool:
-        """Return whether each seed repeats pretraining. If not, an interval applies only to these encoders."""
-        return not (self.number.shares_encoder or self.baseline.shares_encoder)
-
-    @property
     def are_seeds_alike(self) -> bool:
         """Return whether the seeds of both sides repeat the same thing: the pretraining, or only the evaluation."""
         return self.number.shares_encoder == self.baseline.shares_encoder
@@ -412,7 +407,7 @@ class Difference:
             amount += f" on {dataset or 'toy data'}"
         details = [self.describe_seeds(name)]
         if self.interval:
-            scope = "" if self.repeats_training else " over repeated evaluations"
+            scope = " over repeated evaluations" if self.number.shares_encoder else ""
             details.append(f"{INTERVAL_NAME} {self.format_interval()}{scope}")
         line = f"{name} vs. {self.baseline_name}: {amount} ({'; '.join(details)})"
         if self.obstacle:

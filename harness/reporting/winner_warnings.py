@@ -5,7 +5,6 @@ The warnings do not say which way to change a setting. Only the trials can tell,
 
 from harness.config.expansion.cell import Cell, group_comparable
 from harness.config.expansion.table_spec import TableSpec
-from harness.config.experiment.labels import METHOD_COLUMN
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
 from harness.specs.kinds import get_metric
@@ -20,13 +19,13 @@ ADVICE = "Check the learning curves before you publish."
 def list_winner_warnings(table: Table, table_spec: TableSpec) -> list[str]:
     """Return a line each for the winners that score below the untrained encoder, degrade, or come near collapse."""
     winners = _list_winners(table, table_spec)
-    problems = {BELOW_UNTRAINED: [_name_winner(cell, table_spec) for cell in winners if _is_below(cell, table)]}
+    problems = {BELOW_UNTRAINED: [cell.labels.full for cell in winners if _is_below(cell, table)]}
     for mark, problem in WARNED_MARKS.items():
         problems[problem] = []
         for cell in winners:
-            count = table.cells[cell.id].count_marks(mark)
+            count = table.cells[cell.id].marks[mark]
             if count and not cell.declared.is_extra_evaluation:
-                problems[problem].append(f"{_name_winner(cell, table_spec)} ({count} of {len(cell.seeds)} seeds)")
+                problems[problem].append(f"{cell.labels.full} ({count} of {len(cell.seeds)} seeds)")
     return [f"{problem}: {'; '.join(rows)}. {ADVICE}" for problem, rows in problems.items() if rows]
 
 
@@ -38,11 +37,6 @@ def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:
     if not experiment.is_final_table and (is_ablation or (experiment.has_final_table and is_selectable)):
         return []
     return [cell for cell in table_spec.trained_cells if cell.id not in table.hidden_cells]
-
-
-def _name_winner(cell: Cell, table_spec: TableSpec) -> str:
-    is_plain_row = table_spec.experiment.is_final_table and not cell.declared.is_extra_evaluation
-    return str(cell.labels.columns[METHOD_COLUMN]) if is_plain_row else cell.labels.full
 
 
 def _is_below(cell: Cell, table: Table) -> bool:

@@ -105,7 +105,7 @@ def _list_numbers(table: Table, cell: TableCell, metrics: dict[str, str]) -> Fie
     return fields | {
         "seeds": weakest.seeds,
         "status": weakest.status,
-        **{mark: cell.count_marks(mark) for mark in SIGNS},
+        **{mark: cell.marks[mark] for mark in SIGNS},
         "evaluated_on": cell.spec.dataset if cell.spec else None,
         "profile": table.profile,
     }

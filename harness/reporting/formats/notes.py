@@ -275,10 +275,7 @@ def _describe_encoders(table: Table) -> Iterator[str]:
 
 
 def _describe_seeds(table: Table) -> Iterator[str]:
-    """Yield notes on fewer seeds than planned, and on the cells that have fewer seeds than others."""
-    finished = max((number.seeds for number in table.numbers.values()), default=0)
-    if table.declared_seeds and finished:
-        yield f"Our numbers use {finished} of {table.declared_seeds} seeds."
+    """Yield notes on the cells that have fewer seeds than others."""
     cells_by_seeds = defaultdict[int, list[str]](list)
     for number in table.numbers.values():
         if number.values:

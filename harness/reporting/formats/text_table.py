@@ -545,7 +545,7 @@ def _explain_differences(table: Table) -> Iterator[str]:
     yield f"{line}."
     if any(difference.ours is not None and not difference.is_paired for difference in differences):
         yield "(unpaired) the seeds differ, so any interval is from Welch's t-test."
-    if any(difference.interval and not difference.repeats_training for difference in differences):
+    if any(difference.interval and difference.number.shares_encoder for difference in differences):
         yield "Significance is not assessed where the seeds repeat only the evaluation."
 
 

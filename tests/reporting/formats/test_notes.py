@@ -9,6 +9,7 @@ import pytest
 
 from harness.config.expansion.expand import expand_table
 from harness.reporting.build_table import build_table
+from harness.reporting.captions import describe_table
 from harness.reporting.formats.notes import MEANINGS, compare_collapses, list_warnings
 from harness.reporting.run_remarks import RunRemarks
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
@@ -92,7 +93,8 @@ def test_the_uniformity_of_projections_never_stands_in_rafts_tables(name: str) -
 
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
     made = table(seeds=1, cell_id="nopred_ema_beta1")
-    (line,) = notes_lost(made, replace(made, declared_seeds=None))
+    line = describe_table(made)
+    assert line != describe_table(replace(made, declared_seeds=None))
     assert mentions(line, 1, 3)
     assert table().declared_seeds is None
 
