@@ -4,8 +4,6 @@ A row is a method or an encoder. In a sweep it has a cell for each combination o
 repeats these cells: the row `byol` may have the cells `byol-lr0.2` and `byol-lr0.2.knn`, and likewise for lr 0.8.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

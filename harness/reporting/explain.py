@@ -76,8 +76,10 @@ def _list_marks(cell_seed: CellSeed, results: Results) -> list[str]:
         metric = find_metric(name)
         if metric and metric.chance(classes) != 100:
             metrics.append(name)
-    rows = list(tabulate_seed(cell_seed, results, metrics))
-    return [mark for mark in MARK_COLUMNS if any(row[mark] for row in rows)]
+    marks = []
+    for row in tabulate_seed(cell_seed, results, metrics):
+        marks += filter(row.get, MARK_COLUMNS)
+    return list(dict.fromkeys(marks))
 
 
 def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any]:

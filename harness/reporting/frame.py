@@ -1,7 +1,5 @@
 """Collect an experiment's results in a pandas DataFrame, from which tables, comparisons and best cells are derived."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

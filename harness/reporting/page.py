@@ -1,7 +1,5 @@
 """Write tables, figures, findings and learning curves as one HTML page, which loads nothing from the network."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections import Counter

@@ -3,8 +3,6 @@
 docs/protocol.md gives the reasons for the rules.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence

@@ -45,10 +45,7 @@ def describe_score(cell: Cell) -> str:
 
 def list_competing_cells(table_spec: TableSpec) -> dict[str, list[Cell]]:
     """Return the cells that compete in each swept row (keyed by row id) and overall (`best`)."""
-    overall = [
-        cell for cell in table_spec.cells if not (cell.is_untrained_baseline or cell.declared.is_extra_evaluation)
-    ]
-    return table_spec.swept_rows | {BEST_CELL: overall}
+    return table_spec.swept_rows | {BEST_CELL: table_spec.compared_cells}
 
 
 def list_rival_rows(table_spec: TableSpec) -> list[str]:

@@ -25,12 +25,14 @@ class Benchmark(NamedTuple):
     Attributes:
         metric: its name includes the split, as in `linear_imagenet.valid.top1`.
         extra_evaluation: empty for a table's first evaluation; two evaluations may give their metrics the same name.
+        is_cross_validated: whether folds take the place of the validation split.
 
     """
 
     dataset: str
     metric: str
-    extra_evaluation: str
+    extra_evaluation: str = ""
+    is_cross_validated: bool = False
 
 
 @dataclass(frozen=True)
@@ -114,9 +116,11 @@ class Cell:
     def benchmark(self, metric: str) -> Benchmark:
         """Return what this cell's number in a metric measures."""
         if self.pretraining and metric.startswith(PRETRAIN_METRIC_PREFIX):
-            return Benchmark(self.pretraining.data.dataset, metric, "")
+            return Benchmark(self.pretraining.data.dataset, metric)
         evaluation = self.declared.evaluation_name if self.declared.is_extra_evaluation else ""
-        return Benchmark(self.dataset, metric, evaluation)
+        config = self.evaluation_config
+        has_folds = config is not None and config.cross_validates and metric == self.validation_metric
+        return Benchmark(self.dataset, metric, evaluation, has_folds)
 
     @property
     def at_paper_scale(self) -> bool:
@@ -144,10 +148,10 @@ class Rival(NamedTuple):
 
 
 def group_comparable(cells: Iterable[Cell]) -> list[list[Cell]]:
-    """Divide cells into the groups whose main scores can be compared."""
+    """Divide cells into the groups whose validation scores, or else test scores, can be compared."""
     groups = defaultdict[Benchmark, list[Cell]](list)
     for cell in cells:
-        groups[cell.benchmark(cell.test_metric)].append(cell)
+        groups[cell.benchmark(cell.validation_metric or cell.test_metric)].append(cell)
     return list(groups.values())
 
 

@@ -3,8 +3,6 @@
 Plans read this file for the cells, so it imports neither matplotlib nor pandas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import product

@@ -4,13 +4,13 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.core.text import escape_controls, join_words
-from harness.reporting.formats.text_table import describe_hidden_results, format_our_number
+from harness.reporting.formats.text_table import format_our_number
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber
 from harness.reporting.table import Table, TableCell
 from harness.specs.kinds import get_metric
-from harness.specs.metrics import CLASSIFIER_SCORES, is_test_metric
+from harness.specs.metrics import CLASSIFIER_SCORES
 
 MEANINGS = {
     "collapsed": "The projections collapsed",
@@ -204,8 +204,6 @@ def _describe_setup(table: Table) -> Iterator[str]:
         yield f"Profile: {table.profile}{precision}."
     if table.origin:
         yield describe_origin(table)
-    if table.hidden_cells and any(map(is_test_metric, layout.metrics)):
-        yield f"{describe_hidden_results(table)}, once all its cells have finished."
     if layout.table == IMAGE_COUNT_TABLE:
         yield f"Our numbers describe {'the toy datasets' if table.is_toy else 'the datasets prepared here'}."
     elif table.is_toy and layout.shows_paper:
@@ -214,9 +212,7 @@ def _describe_setup(table: Table) -> Iterator[str]:
         yield "Our values are the settings for BYOL pretraining with this profile."
     if any(number.status == "quoted" and number.paper for number in table.numbers.values()):
         yield "Our value is blank where the paper quotes other work or where there is no training to measure."
-    if table.used_for_tuning:
-        yield "This profile's hyperparameters were tuned on this table."
-    elif table.tuned_on == () and layout.has_paper:
+    if table.tuned_on == () and layout.has_paper:
         yield "This profile's hyperparameters have not been tuned."
 
 

@@ -387,7 +387,7 @@ def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
             number.cell_id: number.ours for number in measured if number.ours is not None and not number.lacks_seeds
         }
         winners = []
-        if len(ours) == len(measured):
+        if all(number.cell_id in ours for number in measured):
             winners = _find_best_cells(ours | published if table.in_papers_shape else ours, metric)
         if table.bold_needs_seeds and _rests_on_one_run(table, measured, winners):
             continue
@@ -463,13 +463,9 @@ def legend_lines(table: Table) -> list[str]:
     if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
         lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
     if table.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
-        lines.append(f"{describe_hidden_results(table)}.")
+        scope = " per dataset" if _mixes_datasets(table) else ""
+        lines.append(f"Test results are shown only for each method's best validation score{scope}.")
     return lines
-
-
-def describe_hidden_results(table: Table) -> str:
-    scope = " per dataset" if _mixes_datasets(table) else ""
-    return f"Test results are shown only for each method's best validation score{scope}"
 
 
 def _mixes_datasets(table: Table) -> bool:

@@ -94,8 +94,8 @@ def tabulate_settings(table_spec: TableSpec) -> tuple[tuple[str, ...], ...]:
 
     names = []
     for setting in settings:
-        is_ambiguous = setting.evaluation and len({cell.declared.evaluation_name for cell in cells}) > 1
-        names.append(f"{setting.name} ({short_name(setting.evaluation)})" if is_ambiguous else setting.name)
+        is_first = setting.evaluation in ("", experiment.evaluations[0])
+        names.append(setting.name if is_first else f"{setting.name} ({short_name(setting.evaluation)})")
     rows = [(_name_group(group, table_spec), *texts) for (_, texts), group in groups.items()]
     if len(rows) > max(len(names), _MOST_COLUMNS):
         return ("Row", *names), *rows

@@ -1,7 +1,5 @@
 """Name the method of each cell, for the `method` column of `harness.results`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

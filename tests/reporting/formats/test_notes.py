@@ -101,7 +101,7 @@ def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
 
 def test_rows_with_fewer_seeds_are_named(example_table: Build) -> None:
     made = example_table("extras", "complete")
-    line, *_ = notes_lost(made, change_numbers(made, seeds_required=3))
+    line, *_ = notes_lost(made, change_numbers(made, values=dict.fromkeys(range(3), 50.0)))
     assert named_cells(made, line) == {number.cell_id for number in made.numbers.values() if number.seeds_required == 1}
     assert "1000" in line
 
