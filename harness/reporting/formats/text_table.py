@@ -32,7 +32,7 @@ SIGNS = {"collapsed": "†", "diverged": "‡", "degraded": "§", "near_collapse
 SIGN_MEANINGS = {
     "collapsed": "the projections collapsed",
     "diverged": "diverged",
-    "degraded": "kNN accuracy fell during pretraining",
+    "degraded": "the kNN accuracy fell during pretraining",
     "near_collapse": "the projections are close to collapse",
 }
 DIFFERENT_SIGN = "≠"
