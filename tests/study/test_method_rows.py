@@ -165,7 +165,9 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     (own_note,) = {cell.declared.method.note for cell in table_spec.cells if cell.declared.method}
     (line,) = (line for line in text.splitlines() if own_note in line)
     assert mentions(line, 10, 100) == has_probe, "the range of the probe's learning rates"
-    assert any(row[0] == "evaluate.learning_rates" for row in layout.differing_settings) == has_probe
+    assert any(row[0] == "evaluate.learning_rates" for row in layout.differing_settings) == (
+        has_probe and layout.has_paper
+    )
 
 
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write_record: Callable[..., Record]) -> None:

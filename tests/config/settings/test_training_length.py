@@ -178,7 +178,11 @@ def test_a_zero_learning_rate_or_zero_steps_skips_scaling() -> None:
             "paired: {schedule.epochs: [10, 40], objective.tau_base: [0.5, 0.9]}",
             ["optimizer.trust_coefficient"],
         ),
-        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", []),
+        (
+            "laptop",
+            "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]",
+            ["objective.tau_base", "optimizer.trust_coefficient"],
+        ),
         ("imagenet", "grid: {schedule.epochs: [10, 40]}", []),
     ],
 )
