@@ -318,6 +318,14 @@ def test_the_dataset_of_an_evaluation_can_still_be_chosen() -> None:
         assert first("mine.yaml", **options).evaluation.data.dataset == "cifar100"
 
 
+def test_data_does_not_replace_the_own_dataset_of_an_evaluation_for_an_imported_encoder() -> None:
+    options = {"encoder": WEIGHTS["model.weights"], "data": "cifar10", "profile": "imagenet"}
+    cell_seeds = expand(evaluate=["linear", "linear_places365"], **options)
+    assert [one.evaluation.data.dataset for one in cell_seeds.values()] == ["cifar10", "places365"]
+    with raises_naming(ConfigError, "cifar10", "--evaluate-on"):
+        expand(evaluate="linear_places365", **options)
+
+
 def test_each_dataset_of_a_grid_is_evaluated_on_itself_also_for_an_imported_encoder() -> None:
     cell_seeds = expand(BYOL, grid={"dataset": ["cifar10", "cifar100"]}, encoder=WEIGHTS["model.weights"])
     assert [one.evaluation.data.dataset for one in cell_seeds.values()] == 2 * ["cifar10"] + 2 * ["cifar100"]

@@ -174,7 +174,8 @@ def test_evaluate_uses_the_data_of_the_run_unless_other_data_is_named(
     ):
         workspace.do(f"{command} --name case{number}")
         assert read_evaluations(workspace, f"case{number}") == {expected}
-    assert mentions(workspace.do("evaluate mine@20 --evaluate linear,probe.yaml", code=2).warnings, "photos", "probe")
+    workspace.do("evaluate mine@20 --evaluate linear,probe.yaml --name both")
+    assert {dataset for _, dataset in read_evaluations(workspace, "both")} == {"photos", "digits"}
 
 
 def test_runs_on_different_data_are_compared_only_on_named_data(workspace: Workspace) -> None:

@@ -37,6 +37,10 @@ def check_effects(experiment: Experiment, cells: Sequence[DeclaredCell], resolve
         for run in filter(None, (resolved.pretraining, resolved.evaluation)):
             unapplied += check.list_unapplied(cell, run)
         effects[cell.id] = _describe_effects(resolved.pretraining, tuple(unapplied))
+    dataset = experiment.only_evaluates and experiment.named_dataset
+    if dataset and all(resolver.resolve(cell).specs[1].data.dataset != dataset for cell in cells):
+        problem = f"nothing is trained on {dataset}, and the evaluation has its own dataset"
+        raise ConfigError(problem, "to replace that dataset, use --evaluate-on")
     if not experiment.row_combinations:  # otherwise a value may have applied only to a search's other trials
         check.refuse_useless_values()
     return effects

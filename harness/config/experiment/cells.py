@@ -371,8 +371,6 @@ def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCe
             if name in (*experiment.set, *experiment.varied):
                 raise experiment.error(key, f"{name} is also set; name the dataset once")
             overrides[name] = Assignment(dataset, experiment.place(key))
-    if experiment.only_evaluates and DATASET in overrides:  # it can only mean the evaluation's dataset
-        overrides.setdefault(EVALUATION_PREFIX + DATASET, overrides[DATASET])
     return _apply_overrides(cell, overrides)
 
 

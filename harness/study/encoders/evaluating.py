@@ -18,7 +18,7 @@ from harness.config.experiment.definition import DEFAULT_EVALUATION, NO_EVALUATI
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.options import choose_probe, parse_options
 from harness.config.experiment.reading import read_saved
-from harness.config.find_files import PAPER_PROFILE, check_encoder_word, short_name
+from harness.config.find_files import PAPER_PROFILE, check_encoder_word
 from harness.config.settings.layers import DATASET
 from harness.config.settings.names import EVALUATION_PREFIX, name_evaluation_settings
 from harness.config.settings.scope import Scope, as_list
@@ -135,8 +135,7 @@ def use_training_data(experiment: Experiment, profile: str) -> Experiment:
             datasets[described.title] = described.source["dataset"]
     where = experiment.where("evaluate")
     reader = StackReader(experiment)
-    with_own_data = [name for name in experiment.evaluations if DATASET not in reader.list_inheritable(name, where)]
-    if not datasets or len(with_own_data) == len(experiment.evaluations):
+    if not datasets or not any(DATASET in reader.list_inheritable(name, where) for name in experiment.evaluations):
         return experiment
 
     listed = join_words([f"{title} on {name}" for title, name in datasets.items()])
@@ -148,7 +147,4 @@ def use_training_data(experiment: Experiment, profile: str) -> Experiment:
     default = expand_experiment(Experiment(encoders=experiment.encoders[:1]), profile).cell_seeds[0]
     if dataset == default.evaluation.data.dataset:
         return experiment
-    if with_own_data:
-        problem = f"{short_name(with_own_data[0])} has its own dataset, but the other evaluations would use {dataset}"
-        raise ConfigError(f"{where}: {problem}", "run it in a separate command, or name one dataset with --evaluate-on")
     return choose_probe(replace(experiment, data=dataset))
