@@ -165,14 +165,13 @@ class StackReader:
         of_user = {name: literal[name] for name in literal if literal[name] != given.get(name)}
         in_files = overlay(map(split_views, of_files))
 
-        # Stack again without the values that this run cannot take.
+        # Leave out the values that this run cannot take.
         values = list_values(final)
         reasons = {name: explain_lack(name, assignment.value, values) for name, assignment in named.items()}
         ignored = {name: reason for name, reason in reasons.items() if reason}
-        if ignored:
-            stated = [_select_stated(layer, upper) for layer in layers]
-            unwanted = {(name, layer[name].where) for layer in stated for name in layer.keys() & ignored}
-            layers = self._spell_out([*lower, *upper], cell.left_out | unwanted)
+        for layer in layers:
+            for name in _select_stated(layer, upper).keys() & ignored:
+                del layer[name]
 
         base = overlay(self._spell_out(built_in[:1]))
         derived = merge(*self._spell_out([*lower, upper[0]]))

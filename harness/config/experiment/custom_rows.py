@@ -19,7 +19,7 @@ from harness.config.find_files import is_file_name, short_name
 from harness.config.find_methods import BUILT_IN_METHODS
 from harness.config.settings.layers import Assignment, Layer, flatten_mapping, list_values, overlay
 from harness.config.settings.method_settings import read_method_settings
-from harness.config.settings.names import EVALUATION_PREFIX, FURTHER_VIEWS, OF_BOTH_VIEWS, VIEWS, split_views
+from harness.config.settings.names import EVALUATION_PREFIX, OF_BOTH_VIEWS, VIEWS, split_views
 from harness.config.settings.recipes import read_layers
 from harness.config.settings.scope import Scope
 from harness.config.settings.views import BYOLS_VIEWS, read_views
@@ -78,7 +78,7 @@ def _list_overruled(experiment: Experiment, cells: Sequence[DeclaredCell], row: 
     of_table = {*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed}
     for cell in cells:
         if any(fnmatchcase(cell.id, pattern) for pattern in experiment.custom_cells):
-            of_table.update(_repeat_cell(experiment, cell, row).changes)
+            of_table.update(split_views(_repeat_cell(experiment, cell, row).changes, earlier=row.chosen))
     return tuple(dict.fromkeys(setting for setting in row.chosen if setting in of_table))
 
 
@@ -178,15 +178,12 @@ def _ablate_views(ablation: Assignment, recipe: Mapping[str, Any], where: str) -
     settings |= {name: value for name, value in flatten_mapping(recipe) if name.startswith(f"{VIEWS}.")}
     if any(value for name, value in settings.items() if name.endswith(".operations")):
         raise ConfigError(f"{where}: its views use RandAugment, from which no single augmentation can be removed")
-    further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{FURTHER_VIEWS}."))
     before = read_views(BYOLS_VIEWS)
     after = read_views(ablation.value, ablation.where.text)
     changes_both = any(before.get(first) != after.get(first) for first, _ in OF_BOTH_VIEWS.values())
-    for first, second in OF_BOTH_VIEWS.values():
+    for of_all, (first, second) in OF_BOTH_VIEWS.items():
         if (before.get(first), before.get(second)) == (after.get(first), after.get(second)):
             continue
         yield second, after[second]
         if changes_both:
-            yield first, after[first]
-            for group in further:
-                yield f"{group}.{first.rpartition('.')[2]}", after[first]
+            yield of_all, after[first]

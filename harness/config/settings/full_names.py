@@ -7,7 +7,7 @@ from itertools import starmap
 from typing import Any
 
 from harness.config.place import Place
-from harness.config.settings.layers import Assignment, list_values, spell_out
+from harness.config.settings.layers import flatten_mapping
 from harness.config.settings.names import (
     CLEARABLE_SECTIONS,
     ENCODER_SETTINGS,
@@ -63,10 +63,7 @@ class NameResolver:
         """
         resolved = self._resolve_sections(data, ("set", "grid", "paired"))
         if "set" in resolved:  # so that a later statement can replace each single value of a mapping
-            layer = {name: Assignment(value, self.places[f"set.{name}"]) for name, value in resolved["set"].items()}
-            single = spell_out(layer)
-            resolved["set"] = list_values(single)
-            self.places |= {f"set.{name}": assignment.where for name, assignment in single.items()}
+            resolved["set"] = dict(flatten_mapping(dict(sorted(resolved["set"].items()))))
         if data.get("search"):
             resolved["search"] = self._resolve_sections(data["search"], ("over",), "search.")
         if "row_combinations" in data:

@@ -51,16 +51,17 @@ def spell_out_views(layers: Iterable[Layer], read: ReadPreset) -> list[Layer]:
     for layer in layers:
         for name in VIEWS_KEYS:
             if name in layer:
-                spelled = [*_drop_section(spelled, name), *_select_views(name, layer[name], read)]
+                spelled = [_drop_section(earlier, name) for earlier in spelled]
+                spelled += _select_views(name, layer[name], read)
         for name, assignment in layer.items():
             if assignment.value == {}:
-                spelled = _drop_section(spelled, name)
+                spelled = [_drop_section(earlier, name) for earlier in spelled]
         spelled.append(split_views(layer, earlier=chain(*spelled)))
     return spelled
 
 
-def _drop_section(layers: Iterable[Layer], section: str) -> list[Layer]:
-    return [{name: layer[name] for name in layer if not is_within(name, section)} for layer in layers]
+def _drop_section(layer: Layer, section: str) -> Layer:
+    return {name: assignment for name, assignment in layer.items() if not is_within(name, section)}
 
 
 def _select_views(setting: str, named: Assignment, read: ReadPreset) -> list[Layer]:
