@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
 import harness
@@ -89,8 +89,8 @@ def draw_sweep(draw: st.DrawFn) -> dict[str, Any]:
 
 
 @st.composite
-def draw_commands(draw: st.DrawFn) -> tuple[list[str], dict[str, Any], dict[str, Any]]:
-    """Draw the targets, the options, and the content of the user's files."""
+def draw_commands(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Draw the options, and the content of the user's files."""
     cells = [{"id": "plain"}, {"id": "changed", "set": draw_values(draw)}]
     base = draw(st.sampled_from([{"recipe": RECIPE}, {"recipe": "simclr"}, {"extends": "table5a"}]))
     contents = {
@@ -102,7 +102,7 @@ def draw_commands(draw: st.DrawFn) -> tuple[list[str], dict[str, Any], dict[str,
         options[name] = draw(st.sampled_from(OPTIONS[name]))
     if options.get("data") == IMAGES:  # there are few images
         options["set"].setdefault("batch_size", 16)
-    return draw(st.sampled_from(TARGETS)), options, contents
+    return options, contents
 
 
 def write_flags(options: Mapping[str, Any]) -> list[str]:
@@ -149,10 +149,12 @@ def check_command(targets: Sequence[str], options: Mapping[str, Any], contents: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("examples", [40, pytest.param(1000, marks=[pytest.mark.soak, pytest.mark.timeout(3000)])])
-def test_all_forms_of_a_random_command_have_the_same_runs(examples: int) -> None:
+@pytest.mark.parametrize("targets", TARGETS, ids=" ".join)
+@pytest.mark.parametrize("examples", [6, pytest.param(100, marks=pytest.mark.soak)])
+def test_all_forms_of_a_random_command_have_the_same_runs(targets: list[str], examples: int) -> None:
     options = settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck))
-    options(given(draw_commands())(lambda command: check_command(*command)))()
+    check = given(draw_commands())(lambda command: check_command(targets, *command))
+    options(seed(" ".join(targets))(check))()  # other commands for each target
 
 
 @pytest.mark.parametrize(
