@@ -22,7 +22,7 @@ from harness.config.experiment.cells import BEST_CELL, UNTRAINED_CELL
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import title_dataset
 from harness.reporting.baseline import compare_with_baseline
-from harness.reporting.frame import list_hidden_cells, score_cells, tabulate_results
+from harness.reporting.frame import choose_best_cell, list_hidden_cells, score_cells, tabulate_results
 from harness.reporting.layouts.experiment_layout import sort_trials
 from harness.reporting.layouts.protocol_tables import (
     IMAGE_COUNT_TABLE,
@@ -92,6 +92,7 @@ def build_table(
     rival_rows = () if table_spec.experiment.is_packaged else list_rival_rows(table_spec)
     scores = score_cells(table_spec, frame) if not layout.has_paper and has_candidates(table_spec) else {}
     winners = {name: cell.id for name, cell in find_winners(table_spec, scores).items()}
+    leader = choose_best_cell([cell for cell in table_spec.compared_cells if cell.id in scores], scores)
     if rival_rows:
         winners.pop(BEST_CELL, None)
     if table_spec.experiment.display.shows_trials:
@@ -110,6 +111,7 @@ def build_table(
         cells,
         hidden_cells=hidden_cells,
         winners=winners,
+        best_so_far=numbers[leader.id].get(leader.validation_metric) if leader else None,
         edges=describe_edges(table_spec, scores),
         figure=lay_out_figure(layout, table_spec),
         rival_rows=rival_rows,
@@ -334,8 +336,8 @@ def _add_differences(table: Table, table_spec: TableSpec) -> Table:
         if not simclr_variant or "byol" in cell.id.split("_") or cell.id in layout.custom_rows:
             main.setdefault(cell.id, difference)
 
-    for cell_id, difference in main.items():
-        if len(main) <= MAX_CONCLUSIONS:
+    if len(main) <= MAX_CONCLUSIONS:
+        for cell_id, difference in main.items():
             subject = layout.find_label([cell_id], unlike={*main, *baselines} - {cell_id}) or names[cell_id]
             conclusion = difference.describe(subject, *_name_datasets(cells[cell_id]))
             cells[cell_id] = replace(cells[cell_id], conclusion=conclusion)

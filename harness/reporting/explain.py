@@ -11,7 +11,6 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.core.text import format_duration, shorten_hashes
 from harness.reporting.frame import (
     MARK_COLUMNS,
-    NO_METRIC,
     list_hidden_cells,
     list_reported_metrics,
     tabulate_results,
@@ -71,12 +70,12 @@ def explain_cell(table_spec: TableSpec, cell_id: str, results: Results) -> dict[
 def _list_marks(cell_seed: CellSeed, results: Results) -> list[str]:
     """Return a seed's marks over all metrics, ignoring top-5 accuracy if there are five classes or fewer."""
     classes = dataset_facts(cell_seed.evaluation.data.dataset).classes
-    metrics = [NO_METRIC]
+    metrics = ["pretrain.loss"]  # for the marks of the whole run
     for name in list_reported_metrics([cell_seed], results):
         metric = find_metric(name)
         if metric and metric.chance(classes) != 100:
             metrics.append(name)
-    marks = []
+    marks: list[str] = []
     for row in tabulate_seed(cell_seed, results, metrics):
         marks += filter(row.get, MARK_COLUMNS)
     return list(dict.fromkeys(marks))

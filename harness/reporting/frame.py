@@ -38,7 +38,6 @@ MARK_COLUMNS = ("collapsed", "diverged", "degraded", "near_collapse", "not_finit
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
 DIFFERENCE_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
 CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
-NO_METRIC = ""  # placeholder for marks that apply to a whole run
 LARGEST_VALUE = 1e100  # variances and the axes of figures can overflow with larger values
 
 MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
@@ -104,7 +103,7 @@ def tabulate_seed(cell_seed: CellSeed, results: Results, metrics: Iterable[str])
         record = encoder if is_of_pretraining else evaluation
         known = find_metric(metric)
         value = None
-        if state == "done" and metric != NO_METRIC:
+        if state == "done":
             value = list_scores(record).get(metric) if record else None
             if value is None and is_of_pretraining and cell_seed.pretraining:
                 value = _average_last_reports(results.curve(cell_seed.encoder_key), metric)

@@ -121,7 +121,7 @@ def render_page(page: Page) -> str:
         report=page,
         outline=outline,
         origin=describe_origin(*page.tables),
-        best=_find_best_number(outline.shown[0].table) if outline.shown else None,
+        best=outline.shown[0].table.best_so_far if outline.shown else None,
         is_toy=any(table.is_toy and table.layout.has_paper for table in page.tables),
         style=style,
         script=script,
@@ -312,21 +312,6 @@ def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int
     """Prefer the most complete table. Break ties in favour of Table 5b, then the BYOL paper's other tables."""
     name = progress.table.layout.table
     return progress.finished, progress.known / progress.expected, name == "5b", name[0].isdigit(), progress.known
-
-
-def _find_best_number(table: Table) -> CellNumber | None:
-    """Return the best validation score of a sweep that has all its seeds; None unless all are comparable."""
-    scores = []
-    benchmarks = set()
-    for cell in table.shown_cells:
-        if cell.spec and not (cell.spec.is_untrained_baseline or cell.spec.declared.is_extra_evaluation):
-            number = cell.numbers.get(cell.spec.validation_metric)
-            if number and number.status == "complete":
-                scores.append(number)
-                benchmarks.add(cell.spec.benchmark(number.metric))
-    if len(benchmarks) != 1:
-        return None
-    return max(scores, key=lambda number: get_metric(number.metric).merit(number.ours))
 
 
 def _count_numbers(table: Table) -> TableProgress:

@@ -3,7 +3,7 @@
 The warnings do not say which way to change a setting. Only the trials can tell, and `describe_edges` reads them.
 """
 
-from harness.config.expansion.cell import Cell, group_comparable
+from harness.config.expansion.cell import Cell
 from harness.config.expansion.table_spec import TableSpec
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table
@@ -33,8 +33,7 @@ def _list_winners(table: Table, table_spec: TableSpec) -> list[Cell]:
     """Return the trained rows of NAME.best or, if a comparison has no such table, those that show a test score."""
     experiment = table_spec.experiment
     is_ablation = table.layout.has_paper or experiment.is_packaged or experiment.display.test != "chosen"
-    is_selectable = all(len(group_comparable(cells)) == 1 for cells in table_spec.swept_rows.values())
-    if not experiment.is_final_table and (is_ablation or (experiment.has_final_table and is_selectable)):
+    if not experiment.is_final_table and (is_ablation or (experiment.has_final_table and table.winners)):
         return []
     return [cell for cell in table_spec.trained_cells if cell.id not in table.hidden_cells]
 

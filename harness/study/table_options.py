@@ -117,7 +117,7 @@ def _explain_baseline(table_spec: TableSpec) -> str:
 
 def _require_comparison(table_spec: TableSpec) -> None:
     """Raise ConfigError if no cell will be compared with the baseline once all runs have finished."""
-    losers = set()
+    losers = set[str]()
     if not (table_spec.shows_all_test_results or find_baseline_cell(table_spec)):
         for _, *others in table_spec.group_competing_cells():  # it does not matter here which cell wins
             losers.update(cell.id for cell in others)

@@ -197,7 +197,7 @@ class Plotter:
         number = self.tables[table_id].numbers.get((cell_id, metric))
         if number is None:  # a table of which only some cells are requested lacks the others
             return {"status": "quoted" if cell_id in self.tables[table_id].layout.quoted else "pending"}
-        point = {
+        point: dict[str, Any] = {
             "status": number.status,
             "seeds": number.encoders,
             "run_keys": " ".join(number.run_keys),

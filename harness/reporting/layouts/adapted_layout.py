@@ -24,7 +24,6 @@ from harness.reporting.layouts.table_layout import (
     cells_by_group,
     read_table_layout,
 )
-from harness.specs.method_file import MethodFile
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 
@@ -122,7 +121,6 @@ class _CustomRow:
 
     Attributes:
         name: the name that appears in the row's cell ids.
-        method: None for an encoder or a recipe.
         recipe: the training settings that differ from BYOL's, except for networks that the method does not have.
         cells: maps each BYOL cell to the custom cell that repeats it.
         first_cell: represents the row's training.
@@ -132,7 +130,6 @@ class _CustomRow:
 
     name: str
     label: str
-    method: MethodFile | None
     recipe: Mapping[str, object]
     cells: Mapping[str, str]
     first_cell: Cell
@@ -190,7 +187,6 @@ def _list_custom_rows(layout: TableLayout, table_spec: TableSpec) -> list[_Custo
         row = _CustomRow(
             name=name,
             label=_label_custom_row(custom, is_method=bool(method), is_ambiguous=all_labels.count(custom.label) > 1),
-            method=method,
             recipe={setting: value for setting, value in custom.recipe.items() if value is not None},
             cells={custom.byol_cell_id: cell.id for cell, custom in cells},
             first_cell=first_cell,
@@ -258,8 +254,9 @@ def _find_end_of_group(layout: TableLayout, rows: Sequence[TableRow], new_row: T
 
 def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) -> Iterator[str]:
     for custom in customs:
-        if custom.method:
-            yield escape_controls(_describe_code(custom.label, custom.method))
+        if method := custom.first_cell.declared.method:
+            origin = f"{method.name} in {Path(method.file).name} (SHA-256 {method.sha256[:_HASH_DIGITS]})"
+            yield escape_controls(f"{custom.label} is {origin}; the paper has no numbers for it.")
         if custom.overruled:
             yield escape_controls(
                 f"The table overrides {join_words(custom.overruled)} in the recipe of {custom.label}."
@@ -271,8 +268,3 @@ def _describe_custom_rows(layout: TableLayout, customs: Sequence[_CustomRow]) ->
             )
     if layout.custom_row.method_note and any(custom.recipe for custom in customs):
         yield layout.custom_row.method_note
-
-
-def _describe_code(label: str, method: MethodFile) -> str:
-    origin = f"{method.name} in {Path(method.file).name} (SHA-256 {method.sha256[:_HASH_DIGITS]})"
-    return f"{label} is {origin}; the paper has no numbers for it."

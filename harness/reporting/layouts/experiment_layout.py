@@ -117,7 +117,7 @@ def _list_labelled_names(layout: TableLayout, table_spec: TableSpec) -> list[str
 def _describe_varied_probes(table_spec: TableSpec) -> Iterator[str]:
     """Yield a legend line if the sweep varies the evaluation, since the untrained encoder is not swept."""
     varied = [setting for setting in table_spec.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
-    if varied and any(cell.is_untrained_baseline for cell in table_spec.cells):
+    if varied and table_spec.untrained_cells:
         yield f"The untrained encoder uses only the default {join_titles(table_spec.experiment, varied)}."
 
 

@@ -58,7 +58,7 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
     first_column, *_ = columns
     axes = list_axes(table_spec)
     cells = table_spec.compared_cells
-    untrained = [cell for cell in table_spec.main_cells if cell.is_untrained_baseline]
+    untrained = table_spec.untrained_cells
     unvaried = [cell for cell in cells if axes and not cell.declared.trial]
     points = [point for cell in cells for point in _list_points(table_spec, cell)]
     points += [{"cell": cell.id, first_column: cell.labels.full} for cell in untrained]

@@ -1,7 +1,7 @@
 """Lay out an experiment that has no table in a paper: a row for each cell, labelled with its method and values."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from itertools import chain
 from typing import Any
@@ -42,7 +42,7 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
     columns = choose_label_columns(table_spec)
     first_column, *_ = columns
     cells = table_spec.compared_cells
-    untrained = [cell for cell in table_spec.main_cells if cell.is_untrained_baseline]
+    untrained = table_spec.untrained_cells
     untrained_rows: list[TableRow] = [{"cell": cell.id, first_column: cell.labels.full} for cell in untrained]
 
     metrics_by_cell = {cell.id: _choose_metrics(table_spec, cell) for cell in table_spec.main_cells}
@@ -67,7 +67,7 @@ def derive_layout(table_spec: TableSpec) -> TableLayout:
         cell_metrics={cell_id: own for cell_id, own in metrics_by_cell.items() if own != metrics},
     )
     if experiment.display.matrix:
-        layout = _arrange_matrix(layout, table_spec, untrained)
+        layout = _arrange_matrix(layout, table_spec)
     if len(experiment.evaluations) > 1:
         layout = _add_evaluations(layout, table_spec)
     layout = add_metrics(layout, table_spec)
@@ -111,7 +111,7 @@ def find_matrix_axis(table_spec: TableSpec) -> str:
     return METHOD_COLUMN if settings and len(table_spec.rows) > 1 else ""
 
 
-def _arrange_matrix(layout: TableLayout, table_spec: TableSpec, untrained: Sequence[Cell]) -> TableLayout:
+def _arrange_matrix(layout: TableLayout, table_spec: TableSpec) -> TableLayout:
     """Arrange the cells like Tables 16 and 22. A cell is repeated wherever the settings lead to the same runs."""
     across = find_matrix_axis(table_spec)
     heading = table_spec.experiment.display.labels.get(across, layout.columns[across])
@@ -132,6 +132,7 @@ def _arrange_matrix(layout: TableLayout, table_spec: TableSpec, untrained: Seque
     for labels, cells in cells_by_labels.items():
         rows.append({**dict(zip(columns, labels, strict=True)), "cells": cells})
     first_column, *_ = columns
+    untrained = table_spec.untrained_cells
     rows += [{first_column: cell.labels.full, "cells": dict.fromkeys(groups, cell.id)} for cell in untrained]
     labels_by_cell = {}
     for labelled in layout.rows:

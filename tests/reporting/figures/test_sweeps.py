@@ -301,7 +301,7 @@ def test_a_method_keeps_its_colour_under_any_label(write_record: Write) -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn_figures")
 def test_a_caption_names_each_evaluation_that_is_shown_with_its_dataset(write_record: Write) -> None:
-    declare([*SWEEP, *TAU, "--evaluate", "knn", "--evaluate", "logistic"])
+    declare([*SWEEP, *TAU, "--evaluate", "knn", "--evaluate", "linear_places365"])
     finish_all(write_record)
     table = Study("mine").report().tables["mine"]
     (knn, _), (logistic, dataset) = dict.fromkeys(
