@@ -223,7 +223,7 @@ def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
         assert any(mentions(heading, seed, f"{value:.6g}") for heading in headings)
     for key in number.run_keys:
         assert key in text
-    for fact in ("0123456789abcdef", "NVIDIA A100", "harness explain table5b:byol --profile imagenet"):
+    for fact in ("0123456789abcdef", "NVIDIA A100", "harness explain 5b:byol --profile imagenet"):
         assert fact in text
     assert mentions(text, 24), "the cost in GPU-hours"
     assert page.browser.run("document.querySelectorAll('dialog polyline').length") == len(number.run_keys)

@@ -85,7 +85,7 @@ def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
         version = content["format"]
         if version != FORMAT_VERSION:
             # --data prepares images with its own options, and other options would give other run keys
-            command = command_to_prepare(name) if is_public(name) else "`harness run --data FOLDER`"
+            command = command_to_prepare(name) if is_public(name) else "`harness run byol --data FOLDER`"
             raise DataError(
                 f"{folder} was prepared by another version of the harness (format {version}, not {FORMAT_VERSION})",
                 f"repeat the command that prepared it, such as {command}, with the same options and any --list; "

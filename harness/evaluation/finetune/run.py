@@ -11,8 +11,10 @@ from harness.evaluation.running import Run
 from harness.evaluation.selection import EvaluationResult
 from harness.models.encoder import Encoder
 from harness.models.heads import Classifier
+from harness.models.interop.backbones import TRAIN_AGAIN
 from harness.models.tensor_files import load_tensors, tensors_sha256
 from harness.specs.choice import NETWORK_FILE
+from harness.specs.run_key import run_key
 
 
 def execute(run: Run, spec: FinetuneSpec) -> EvaluationResult:
@@ -34,9 +36,7 @@ def retrain_candidate(run: Run, spec: FinetuneSpec) -> Callable[[], dict[str, fl
 def load_candidate(run: Run, spec: FinetuneSpec, file: Path) -> Callable[[], dict[str, float]]:
     """Load the network that the best candidate has saved, and return the function that tests it."""
     network = Classifier(run.load_encoder(), run.dataset.classes)
-    network.load_state_dict(
-        load_tensors(file, "retire its run with `harness clean --retire`; the next sweep will retrain it")
-    )
+    network.load_state_dict(load_tensors(file, TRAIN_AGAIN.format(key=run_key(spec))))
     scorer = Scorer(run.dataset, spec.data.image_size, run.ranks, run.observer.meter, spec.data.style)
     return partial(scorer.score_network, network.to(run.ranks.device), spec.data.test)
 

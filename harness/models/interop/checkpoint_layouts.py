@@ -212,7 +212,7 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
         wanted = f"{option.name} of timm" if option.name else "ResNet or ViT"
         raise ConfigError(
             f"contains no {wanted}; found {_describe_content(checkpoint)}",
-            "pass its timm model name to `harness import --architecture`, or build it in a .py file",
+            "name its timm model with `harness import FILE --as NAME --architecture MODEL`, or build it in a .py file",
         )
     chosen = parts[0] if part is None else _choose_part(parts, part)
     tensors = _take_tensors(chosen, parts, set(timm_names))

@@ -158,7 +158,7 @@ function open(number) {
   const paper = parts(number)[1];
   const summary = [["ours", ours], ["published", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
   const option = profile ? ` --profile ${profile}` : "";
-  summary.push(["all details", command(`harness explain table${cell}${option} --details`)]);
+  summary.push(["all details", command(`harness explain ${cell}${option} --details`)]);
   const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },
       make("h3", {}, `Seed ${seed}: ${values[seed] ?? "no result"}`),
