@@ -1,5 +1,6 @@
 """Check that the stopped trials and the final table of a search follow from its definition and its curves alone."""
 
+import json
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -122,6 +123,19 @@ def test_a_stopped_trial_is_not_judged_by_its_accuracy_on_other_inputs(trainer: 
     key = expand_named("t").trained_cells[2].seeds[0].encoder_key
     trainer.runs.write(replace(trainer.runs.read(key), inputs={"run:0123456789abcdef": "gone"}))
     assert key in {run.key for run in Study("t").plan().todo}
+
+
+def test_a_stopped_trial_is_explained_and_the_printed_command_finishes_it(
+    trainer: Trainer, capsys: pytest.CaptureFixture[str]
+) -> None:
+    address = f"t:{expand_named('t').trained_cells[2].id}"
+    capsys.readouterr()
+    assert main(["explain", address, "--json"]) == 0
+    assert [seed["state"] for seed in json.loads(capsys.readouterr().out)["seeds"]] == ["stopped"]
+    assert main(["evaluate", address]) == 2
+    (command,) = re.findall(r"`harness (.+?)`", capsys.readouterr().err)
+    assert main(command.split()) == 0
+    assert (2, 0) in trainer.trained
 
 
 def test_the_printed_command_restores_the_trials_and_the_final_runs(

@@ -6,7 +6,7 @@ from harness.config.expansion.expand import expand_experiment
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.built_in import table_ids
 from harness.config.experiment.cells import BEST_CELL
-from harness.config.experiment.definition import Experiment, name_owner
+from harness.config.experiment.definition import FINAL_SUFFIX, Experiment, name_owner
 from harness.config.experiment.naming import complete_name
 from harness.config.experiment.options import use_default_seeds
 from harness.config.experiment.reading import saved_names
@@ -137,9 +137,13 @@ def suggest_missing_run(address: RunAddress, profile: str) -> str:
     """Suggest the command that trains the run of an address or, for a run key, that shows the run's progress."""
     if not address.cell_id:
         return "`harness status` shows its progress"
+    declared = resolve_cell(replace(address, seed=None), profile)
+    if declared.search and address.seed not in (None, *declared.seeds):
+        return f"a search repeats only its best trials with other seeds, in {declared.name}{FINAL_SUFFIX}"
+    if Results(read_site().store).seed_state(declared.cell_seeds[0]) == "stopped":
+        return f"it was stopped early; `harness search {declared.name} --no-stop-early --replace` finishes all trials"
     seeds_option = ""
     if address.seed is not None:
-        declared = resolve_cell(replace(address, seed=None), profile)
         count = address.seed + 1 - declared.seeds[0]  # the seeds of a sweep need not begin at 0
         if count > len(declared.seeds) and not declared.experiment.is_packaged:
             return f"`harness run {name_owner(address.experiment)} --seeds {count} --replace` adds this seed"
