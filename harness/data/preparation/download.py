@@ -23,7 +23,7 @@ from harness.core.files import shared_path_exists
 from harness.core.job_progress import record_job_progress
 from harness.core.text import Say, escape_controls, format_bytes, mask_secrets
 from harness.data.preparation.inventory import find_missing_datasets
-from harness.data.preparation.prepare import explain_write_errors, lock_dataset
+from harness.data.preparation.prepare import explain_write_errors, lock_dataset, refuse_foreign_folder
 from harness.data.preparation.prepare_command import PrepareOptions, run_prepare_command
 from harness.data.storage.manifest import size_and_sha256
 from harness.specs.datasets import find_reader, is_public
@@ -71,6 +71,7 @@ class DownloadCommand:
         for name in filter(self._needs_files, self.names):
             if not shared_path_exists(self._folder(name)):
                 with self._note_failure(name):
+                    refuse_foreign_folder(self.directory / name)
                     found = find_download(name, self.mirror, self.say)
                     downloads[name] = found
                     self.say(f"{name}: {format_bytes(found.size_bytes)} from {found.server}")

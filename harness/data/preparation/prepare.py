@@ -44,6 +44,7 @@ from harness.data.storage.prepared_dataset import (
 from harness.data.storage.source import SPLITS, SourceDataset, check_source
 from harness.data.storage.splits import balanced_subset, read_image_list
 from harness.specs.datasets import (
+    MANIFEST,
     DatasetFacts,
     accepts_copy,
     dataset_facts,
@@ -58,6 +59,7 @@ from harness.specs.datasets import (
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
 SUBSET_PERCENTS = (1, 2, 5, 10, 20, 50)  # of the training images, as in the paper's Figures 4 and 5
+PREPARED_FILES = {MANIFEST, NAMES_FILE, ORIGINALS_FILE, "lists", *list_beton_files("class")}
 
 
 class ImageChoices(NamedTuple):
@@ -149,6 +151,7 @@ def prepare_custom_dataset(
     for line in held_back:
         say(line)
     with lock_dataset(name, directory, say) as staging:
+        refuse_foreign_folder(staging.final)
         if staging.final.exists() and find_dataset(name, directory) != facts:
             problem = f"{staging.final} already exists and was prepared from different images or splits"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
@@ -194,10 +197,11 @@ def _existing_manifest(name: str, directory: Path, say: Say) -> Manifest | None:
 
 
 def require_source_folder(name: str, source: Path | None, directory: Path) -> None:
-    """Raise DataError if the original files are missing, or if the prepared dataset would replace them.
+    """Raise DataError if the original files are missing, or if the prepared dataset would replace other files.
 
     The error says which files are needed and where to get them.
     """
+    refuse_foreign_folder(directory / name)
     if is_generated(name):
         return
     if not is_public(name):
@@ -210,10 +214,16 @@ def require_source_folder(name: str, source: Path | None, directory: Path) -> No
     refuse_ffcv_files(source)
     if not source.is_dir():
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
-    final = directory / name
-    if final.exists() and (source.samefile(directory) or source.resolve().is_relative_to(final.resolve())):
-        problem = f"the prepared dataset would replace {final}, which may hold the original files in {source}"
-        raise DataError(problem, "set HARNESS_DATA to another folder, or move the original files")
+
+
+def refuse_foreign_folder(folder: Path) -> None:
+    """Raise DataError if the folder that a prepared dataset would replace has files that the harness did not write."""
+    names = {path.name for path in folder.glob("[!.]*")}
+    if names & {MANIFEST, NAMES_FILE}:  # other tools write .beton files too
+        names -= PREPARED_FILES
+    if names:
+        problem = f"the prepared dataset would replace {folder}, which contains {escape_controls(min(names))}"
+        raise DataError(problem, "set HARNESS_DATA to another folder, or move these files")
 
 
 def _convert_and_install(

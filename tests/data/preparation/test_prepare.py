@@ -24,7 +24,7 @@ from harness.core.job_progress import PROGRESS_VARIABLE
 from harness.data.preparation import convert, prepare
 from harness.data.preparation.convert import JournaledWriter
 from harness.data.preparation.prepare import add_image_list, prepare_custom_dataset, prepare_dataset
-from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
 from harness.data.readers import digits, food101
 from harness.data.storage import targets
 from harness.data.storage.beton import Beton
@@ -280,6 +280,24 @@ def test_a_damaged_dataset_behind_a_link_is_replaced_and_its_files_stay(
     assert len(open_dataset("made-up", new_data_dir).positions("test")) == len(owner.splits["test"])
     assert (linked / "manifest.json").read_text() == "damaged"
     assert not leftovers(new_data_dir)
+
+
+@pytest.mark.parametrize("files", [["raw/1.jpg"], ["train.beton", "test.beton"], ["manifest.json", "notes.txt"]])
+@pytest.mark.parametrize("name", ["made-up", "digits"])
+def test_a_folder_of_the_user_with_the_name_of_the_dataset_is_not_replaced(
+    name: str, files: list[str], owner: Owner, folder: Path, new_data_dir: Path
+) -> None:
+    for file in files:
+        write_file(new_data_dir / name / file, "the only copy")
+    with raises_naming(DataError, new_data_dir / name, "HARNESS_DATA"):
+        prepare_dataset(name, new_data_dir, silent, source=None if name == "digits" else folder)
+    assert all((new_data_dir / name / file).read_text() == "the only copy" for file in files)
+
+
+def test_original_images_in_the_data_directory_are_not_taken_for_a_prepared_dataset(new_data_dir: Path) -> None:
+    write_file(new_data_dir / "birds/1.jpg", encode_jpeg(generate_picture(0, 0)))
+    with raises_naming(DataError, "1.jpg", "HARNESS_DATA"):
+        prepare_custom_dataset("birds", new_data_dir, silent, new_data_dir / "birds")
 
 
 def test_preparing_again_does_nothing(data: Path) -> None:
