@@ -28,7 +28,8 @@ IMAGE_SUFFIXES = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".pjpeg", ".mpo"),
     *(".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm", ".pbm", ".pnm"),
 )
-LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>; or pass --no-labels"
+IGNORE_LABELS = "to use no labels, pass `--no-labels` to `harness prepare`, or `--evaluate none` with `--data`"
+LAYOUT = f"images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>; {IGNORE_LABELS}"
 # what is left out of a dataset
 HIDDEN = "hidden files or folders"
 WITHOUT_CLASS = "files outside the class folders"
