@@ -78,8 +78,8 @@ def _describe_overridden_cells(table_spec: TableSpec) -> Iterator[str]:
         for setting, override in cell.declared.overrides.items():
             if setting in changes and changes[setting].value != override.value:
                 rows_by_override[f"{override.where} overrides {setting}"].append(cell.row)
-    for override, rows in rows_by_override.items():
-        yield f"{override} in the cell {abbreviate(dict.fromkeys(rows))}."
+    for statement, rows in rows_by_override.items():
+        yield f"{statement} in the cell {abbreviate(dict.fromkeys(rows))}."
 
 
 def _describe_kept_crops(table_spec: TableSpec) -> Iterator[str]:

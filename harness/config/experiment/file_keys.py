@@ -130,7 +130,7 @@ def _without_replaced_settings(base: Experiment, sections: Mapping[str, str]) ->
         return {name: values[name] for name in values if sections.get(name, section) == section and name not in dropped}
 
     base = base.with_origin(dropped=(*base.origin.dropped, *dropped))
-    base = replace(base, **{key: None for key, setting in DATASET_KEYS.items() if setting in sections})
+    base = _replace_keys(base, {key: None for key, setting in DATASET_KEYS.items() if setting in sections})
     search = base.search
     if search is not None:
         over = keep("search", search.over)

@@ -45,7 +45,7 @@ NAMES = ("one", "two", "one-best", "four")
 SNAPSHOT = f"@{SNAPSHOT_EVERY}"
 REDO = ("--redo-changed", "--yes")
 OTHER_EPOCHS = ("--set", "epochs=36")
-JITTER = "--set color_jitter_prob=0.7"
+BRIGHTNESS = "--set brightness=0.7"
 TRAININGS = (
     "run byol",
     "run byol --grid lr=0.2,0.4",
@@ -55,7 +55,7 @@ TRAININGS = (
     f"run byol --grid lr=0.2,0.4,{DIVERGING_LR}",
     "run byol simclr --evaluate linear --evaluate knn",
     "run byol simclr --grid batch_size=64,128",
-    f"run byol --grid augmentations=byol,remove_color,crop_only {JITTER}",
+    f"run byol --grid augmentations=byol,remove_color,crop_only {BRIGHTNESS}",
     "run byol --grid width=1,2",
     "search byol --over lr=log:0.1:1 --trials 2",
 )
@@ -64,7 +64,7 @@ AUGMENTATION_CELLS = "byol_baseline,byol_remove_color,byol_crop_only,untrained"
 TABLES = {
     TABLE: f"run {TABLE} --cell byol,simclr,untrained,pred_ema_beta1,no-{TABLE}:pred_ema_beta1",
     "table1a-x": "run table1a --name table1a-x",
-    "table17-x": f"run table17 --cell {AUGMENTATION_CELLS} {JITTER} --name table17-x",
+    "table17-x": f"run table17 --cell {AUGMENTATION_CELLS} {BRIGHTNESS} --name table17-x",
 }
 UNNAMED = (  # several of them have the same stem
     "sweep lr=0.2,0.4",

@@ -67,7 +67,7 @@ def check_stated_facts(folder: Path, name: str, runs: Path) -> None:
         text = (folder / f"{name}.{suffix}").read_text()
         _check_training(text, pretrainings, f"{name}.{suffix}")
         _check_seeds(text, numbers, f"{name}.{suffix}")
-    _check_jitter(notes, numbers, name)
+    _check_brightness(notes, numbers, name)
 
 
 def _read_numbers(details: Path, table: Path, runs: Path) -> Iterator[Number]:
@@ -107,7 +107,7 @@ def _check_labels(number: Number, name: str) -> None:
                     value = stated[1] if field == "encoder" else float(stated[1])
                     assert spec[section][field] == value, problem
             if _WITHOUT_JITTER.search(label):
-                assert _list_jitters(spec) == {0}, problem
+                assert _list_of_views(spec, "color_jitter_prob") == {0}, problem
             if label in ("byol", "method byol"):
                 assert spec["objective"]["predictor"], problem
             if label in ("simclr", "method simclr"):
@@ -149,14 +149,15 @@ def _check_batch_norm(notes: str, pretrainings: Sequence[Spec], name: str) -> No
         assert re.search("bn.batch.size", notes), f"{name} does not say that bn_batch_size differs from the batch size"
 
 
-def _check_jitter(notes: str, numbers: Sequence[Number], name: str) -> None:
-    """Check that a stated probability of colour jitter holds for every row whose label does not remove the jitter."""
-    for stated in re.findall(r"color jitter prob (\d\.\d+)", notes):
+def _check_brightness(notes: str, numbers: Sequence[Number], name: str) -> None:
+    """Check that a stated strength of the brightness holds for every row whose label does not remove the jitter."""
+    for stated in re.findall(r"brightness (\d\.\d+)", notes):
         for number in numbers:
             if not _WITHOUT_JITTER.search(number.labels[0]):
                 for spec in number.pretrainings:
-                    assert _list_jitters(spec) == {float(stated)}, f"{name}: {number.labels[0]} has another jitter"
+                    strengths = _list_of_views(spec, "brightness")
+                    assert strengths == {float(stated)}, f"{name}: {number.labels[0]} has another brightness"
 
 
-def _list_jitters(spec: Spec) -> set[float]:
-    return {spec["data"]["views"][view]["color_jitter_prob"] for view in ("first", "second")}
+def _list_of_views(spec: Spec, setting: str) -> set[float]:
+    return {spec["data"]["views"][view][setting] for view in ("first", "second")}
