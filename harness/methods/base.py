@@ -113,11 +113,17 @@ class Method(nn.Module):
 
     @property
     def encoder(self) -> Encoder:
-        """The encoder to evaluate after training: the submodule named `encoder`, or else the first encoder found."""
+        """The encoder to evaluate after training: the submodule named `encoder`, or else the first trained encoder."""
         owner = self._modules.get("encoder")
         if owner is None:
             owner = self
-        return next(module for module in owner.modules() if isinstance(module, Encoder))
+        frozen = []
+        for module in owner.modules():
+            if isinstance(module, Encoder):
+                if any(parameter.requires_grad for parameter in module.parameters()):
+                    return module
+                frozen.append(module)
+        return frozen[0]
 
     def run_network(self, network: nn.Module, *views: Tensor) -> list[Any]:
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""

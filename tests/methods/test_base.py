@@ -76,6 +76,13 @@ def test_a_network_that_mixes_images_gets_each_view_alone_on_any_hardware(networ
     torch.testing.assert_close(method.run_network(network, first, second), expected)
 
 
+def test_a_frozen_teacher_is_not_evaluated_because_it_was_assigned_first() -> None:
+    method = Method()
+    method.teacher = ResNet("resnet_tiny").requires_grad_(False)
+    method.student = ResNet("resnet_tiny")
+    assert method.encoder is method.student
+
+
 def test_the_networks_of_byol_get_both_views_in_one_pass() -> None:
     state = initial_state(pretrain_spec(BYOL))
     state.join_views()
