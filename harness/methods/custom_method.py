@@ -19,7 +19,7 @@ from harness.specs.custom_method import TERM_PREFIX, range_limits
 from harness.specs.method_file import check_required_packages
 from harness.specs.pretraining import PretrainSpec
 
-_SET_BY_TRAIN_LOOP = ("step", "total", "microbatch", "offset", "outputs")  # attributes of every `Method`
+_SET_BY_TRAIN_LOOP = ("step", "total", "microbatch", "offset", "outputs", "views")  # attributes of every `Method`
 
 
 def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
@@ -41,8 +41,11 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
             )
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise CustomCodeError(f"{path}: {identity.name} has no encoder", "store it with `self.encoder = encoder`")
+    untouched = Method()
+    untouched.views = len(spec.sized_views())
+    vars(method).setdefault("views", untouched.views)  # in place of the default of its class
     for name in _SET_BY_TRAIN_LOOP:  # a setting stored under such a name would be silently overwritten
-        if repr(getattr(method, name)) != repr(getattr(Method(), name)):
+        if repr(getattr(method, name)) != repr(getattr(untouched, name)):
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training loop overwrites"
             raise CustomCodeError(problem, "choose another name")
     method.name = identity.name
