@@ -26,6 +26,8 @@ from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.core.files import read_file, write_json
 from harness.execution.encoders import build_described_encoder
 from harness.methods.base import Method
+from harness.methods.byol import TargetNetwork
+from harness.methods.siamese import Siamese
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
 from harness.specs.method_analysis import MULTIPLIED_PARTS
@@ -106,6 +108,9 @@ def check_method(spec: PretrainSpec, file: Path, store: RunsFolder) -> list[str]
     remarks: list[str] = []
 
     def check(small: PretrainSpec) -> None:
+        start = _build_small_state(spec, small, file, store)
+        _check_target_projector(start.method)
+        _check_parameters_are_registered(start, small)
         _check_updates(spec, file, store, small)
         _check_gradients(spec, file, store, small)
         remarks[:] = _describe_idle_parts(spec, file, store, small)
@@ -220,6 +225,44 @@ def _check_shapes(spec: PretrainSpec, file: Path, store: RunsFolder) -> None:
         # code that needs values fails too, but torch then names the device
         if isinstance(error, CustomCodeError) and "meta" not in str(error.__cause__ or error).lower():
             raise
+
+
+def _check_target_projector(method: Method) -> None:
+    """Raise MethodRefusedError if a subclass of `Siamese` has changed the projector after it was copied."""
+    if not (isinstance(method, Siamese) and isinstance(method.target, TargetNetwork)):
+        return
+    if repr(getattr(method.online, "projector", None)) != repr(getattr(method.target.network, "projector", None)):
+        raise MethodRefusedError(
+            f"{method.name} changes `self.online.projector`, but its target network has the old projector",
+            "add `self.target = build_target(self.online, spec.model)`, imported from harness.methods",
+        )
+
+
+def _check_parameters_are_registered(state: TrainingState, spec: PretrainSpec) -> None:
+    """Raise MethodRefusedError if the gradient reaches a parameter that the optimizer does not get."""
+    method = state.method
+    method.step = state.total // 2
+    method.total = state.total
+    loss, _ = method.loss(*_draw_views(state, spec), *_invent_labels(spec))
+    attributes = {value for value in vars(method).values() if isinstance(value, Tensor)}
+    for leaf in _find_leaves(loss) - set(method.parameters()):
+        if isinstance(leaf, nn.Parameter) or leaf in attributes:  # any other may be an input of a gradient penalty
+            raise MethodRefusedError(
+                f"the loss of {method.name} uses a layer or tensor that needs a gradient but would never be trained",
+                "assign it to `self` in the `__init__` of a class, as a module, `nn.ModuleList` or `nn.Parameter`",
+            )
+
+
+def _find_leaves(loss: Tensor) -> set[Tensor]:
+    """Return the tensors in which a backward pass would accumulate gradients."""
+    seen = set()
+    waiting = [loss.grad_fn]
+    while waiting:
+        node = waiting.pop()
+        if node is not None and node not in seen:
+            seen.add(node)
+            waiting += [following for following, _ in node.next_functions]
+    return {node.variable for node in seen if hasattr(node, "variable")}
 
 
 def _check_updates(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> None:

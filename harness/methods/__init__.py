@@ -4,7 +4,7 @@ This module exports what a custom method usually needs; docs/methods.md explains
 """
 
 from harness.methods.base import Method, ParameterGroup
-from harness.methods.byol import MovingAverage, cosine_tau, regression_loss
+from harness.methods.byol import MovingAverage, build_target, cosine_tau, regression_loss
 from harness.methods.siamese import Batch, Siamese
 from harness.models.heads import MLP, EncoderWithProjector, build_predictor, build_projector
 from harness.models.norm import build_norm
@@ -21,6 +21,7 @@ __all__ = [
     "build_norm",
     "build_predictor",
     "build_projector",
+    "build_target",
     "cosine_tau",
     "method",
     "regression_loss",

@@ -31,6 +31,19 @@ from tests.support.runs.custom_methods import (
 pytestmark = pytest.mark.slow
 NOT_SAVED = ("Mine", method_check.STATE_REMEDY)
 CHANGED_BY_LOSS = ("Mine", "after_update", "self.collect")
+CHANGED_PROJECTOR = """import torch
+from harness.methods import MLP, Siamese, build_target, method, regression_loss
+
+@method(predictor=True, target="ema")
+class Mine(Siamese):
+    def __init__(self, spec, encoder):
+        super().__init__(spec, encoder)
+        w = spec.model.projector[-1]
+        {change}
+
+    def terms(self, batch):
+        return regression_loss(batch.predictions[0], batch.targets[1])
+"""
 # for each fault: the lines of `write_module_method`, and the names in the message
 FAULTS = {
     "attribute": (
@@ -87,6 +100,15 @@ FAULTS = {
     "unused layer": (
         {"init": "self.spare = torch.nn.Linear(2, 2)"},
         ("Mine", "self.spare.weight", "self.spare.bias", "detach"),
+    ),
+    "layers in a list": (
+        {"init": "self.heads = [torch.nn.Linear(4, 4)]", "loss": "z = self.heads[0](z)"},
+        ("Mine", "nn.ModuleList"),
+    ),
+    "layer built by the loss": ({"loss": "z = torch.nn.Linear(4, 4)(z)"}, ("Mine", "__init__")),
+    "tensor in place of a parameter": (
+        {"init": "self.scale = torch.ones((), requires_grad=True)", "loss": "z = z * self.scale"},
+        ("Mine", "nn.Parameter"),
     ),
     "detached encoder": (
         {"loss": "z = self.head(y.detach())"},
@@ -149,6 +171,22 @@ def test_a_refusal_tells_a_certain_difference_from_a_possible_one(tmp_path: Path
 def test_swav_may_freeze_its_prototypes_for_an_epoch(way: str, epochs: int, tmp_path: Path) -> None:
     path = write_swav(tmp_path, way, frozen_steps="spec.images // spec.schedule.batch_size")
     check(path, custom_method_spec(path, epochs=epochs, update=256, statistics=256))
+
+
+@pytest.mark.parametrize(
+    "change", ["self.online.projector.layers[2] = torch.nn.GELU()", "self.online.projector.layers.append(MLP(w, (w,)))"]
+)
+def test_a_changed_projector_must_reach_the_target(change: str, tmp_path: Path) -> None:
+    path = tmp_path / "mine.py"
+    path.write_text(CHANGED_PROJECTOR.format(change=change))
+    with raises_naming(MethodRefusedError, "Mine", "build_target"):
+        check(path)
+    path.write_text(CHANGED_PROJECTOR.format(change=f"{change}; self.target = build_target(self.online, spec.model)"))
+    check(path)
+
+
+def test_a_loss_may_take_the_gradient_of_a_temporary_tensor(tmp_path: Path) -> None:
+    check(write_module_method(tmp_path, loss="z = z + torch.zeros(4, requires_grad=True)"))
 
 
 def test_harmless_habits_pass(tmp_path: Path) -> None:
