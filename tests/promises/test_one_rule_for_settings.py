@@ -100,7 +100,7 @@ def draw_commands(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, str], str,
 def divide(values: Mapping[str, Any], places: Mapping[str, str], recipe: str, options: Mapping[str, Any]) -> Any:
     """Return the table with each value in its place, or None if the command is refused."""
     parts = {place: {name: values[name] for name in values if places[name] == place} for place in PLACES}
-    write_recipe(parts["base"], "base.yaml", recipe)
+    write_recipe(parts["base"] | {"split": "train"}, "base.yaml", recipe)  # a supervised sweep needs held-out labels
     write_recipe(parts["file"], extends="base.yaml")
     grid = {name: [value] for name, value in parts["grid"].items()}
     try:
