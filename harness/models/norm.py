@@ -414,7 +414,7 @@ def _compute_moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
         over = [1, *range(3, wide.ndim)]
         # Two plain sums are faster than Welford's recurrence in `var_mean`. They are taken around each channel's first
         # value, because E[x^2] - E[x]^2 would lose the variance of a channel with a large mean.
-        first = wide[:, 0, :, *[0] * (wide.ndim - 3)]
+        first = wide[:, 0].reshape(views, x.shape[1], -1)[:, :, 0]
         shifted = wide - _broadcast_over_views(first, wide)
         shifted_mean = shifted.mean(over)
         variance = shifted.square().mean(over) - shifted_mean.square()
