@@ -115,7 +115,7 @@ def _find_sections(keys: Mapping[str, Any]) -> dict[str, str]:
     found = {setting: key for key, setting in DATASET_KEYS.items() if keys.get(key)}
     for section, values in sections.items():
         if isinstance(values, dict):
-            found |= dict.fromkeys(values, section)
+            found |= dict.fromkeys(map(str, values), section)
     return found
 
 
