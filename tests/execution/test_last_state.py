@@ -55,7 +55,7 @@ def train(runs: RunsFolder, run_context: RunContext, monkeypatch: pytest.MonkeyP
     """Return a function that executes a pretraining on a few images in the home, and returns its key."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), max_images=16))
-    monkeypatch.setattr(pretrain, "check_at_first_use", lambda *_: None)
+    monkeypatch.setattr(pretrain, "check_at_first_use", lambda *_: [])
     return lambda spec: execute_run(write_spec(runs, spec), run_context).key
 
 
