@@ -120,6 +120,8 @@ def test_a_missing_list_of_images_is_reported_before_the_sweep(site: Site) -> No
     require_image_lists({("digits", "train"), ("digits", "balanced-10")}, site.data)
     with raises_naming(ConfigError, "harness prepare digits --list simclr-1=FILE"):
         require_image_lists({("digits", "simclr-1"), ("digits", "train")}, site.data)
+    with raises_naming(ConfigError, "balanced-2, balanced-5"):
+        require_image_lists({("digits", "balanced-3")}, site.data)
 
 
 def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(site: Site) -> None:
