@@ -20,6 +20,7 @@ from harness.planning.plan import ENDED_STATUSES, NeededRun, Plan, name_runs, ru
 from harness.specs.diagnosis import Diagnosis
 from harness.specs.kinds import find_metric
 from harness.specs.metrics import is_test_metric
+from harness.specs.run_key import run_key
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.records import RunsFolder
 from harness.tracking.results import list_scores
@@ -170,6 +171,9 @@ def _choose_metrics(plan: Plan) -> dict[str, str]:
                     metrics.setdefault(key, cell_seed.test_metric)
                 else:
                     metrics[key] = cell_seed.validation_metric
+            if cell_seed.validation_metric:  # a candidate names its score after its kind, not after its evaluation
+                score = cell_seed.validation_metric.partition(".")[2]
+                metrics |= {run_key(run): f"{run.kind}.{score}" for run in cell_seed.candidates}
     return metrics
 
 

@@ -198,6 +198,22 @@ def test_a_finished_run_shows_its_test_score_only_if_the_table_will(
     assert not mentions(line, hidden)
 
 
+def test_a_finished_candidate_shows_its_validation_score(
+    plan_tables: Planning, runs: RunsFolder, hold_run: Callable[[str], Attempt]
+) -> None:
+    (table_spec,) = Study("byol", evaluate="finetune_semi").resolved.requested
+    queue = RunQueue(plan_tables(table_spec), runs)
+    run = queue.left[table_spec.cell_seeds[0].keys[1]]
+    attempt = hold_run(run.key)
+    (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen(400, 400, 1.0))))
+    said = list[str]()
+    with Progress(queue, said.append):
+        attempt.end(replace(attempt.record, results={"finetune.valid.top1": 83.4}).with_end("done", time.time()))
+        queue.end(run, "done")
+    (line,) = said
+    assert mentions(line, 83.4)
+
+
 def test_a_note_of_several_runs_is_said_once_while_they_run(
     queue: RunQueue, hold_run: Callable[[str], Attempt]
 ) -> None:
