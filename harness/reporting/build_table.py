@@ -309,7 +309,8 @@ def _describe_small_test_sets(table: Table) -> Iterator[str]:
                 accuracies[cell.spec.dataset].append((metric.merit(number.ours), number.ours))
     for name, ranked in accuracies.items():
         _, accuracy = max(ranked)
-        images = dataset_facts(name).test_images
+        facts = dataset_facts(name)
+        images = facts.test_images - facts.broken_test_images
         low, high = wilson_interval(accuracy, images)
         yield f"Only {images} test images in {name}: {accuracy:.1f} has a {INTERVAL_NAME} of {low:.1f} to {high:.1f}."
 

@@ -18,7 +18,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -62,6 +62,7 @@ class DatasetFacts:
             has more than N pixels.
         is_toy: whether this is the digits or a synthetic dataset, whose results are not comparable with a paper.
         grey: whether all images are grey, so that red, green and blue are equal.
+        broken_test_images: how many of a custom dataset's `test_images` could not be read, and were left out.
 
     """
 
@@ -78,6 +79,7 @@ class DatasetFacts:
     mean: tuple[float, float, float] = IMAGENET_MEAN
     std: tuple[float, float, float] = IMAGENET_STD
     grey: bool = False
+    broken_test_images: int = field(default=0, compare=False)  # known only after the preparation
 
     @property
     def has_smaller_versions(self) -> bool:
@@ -242,6 +244,7 @@ def _read_prepared_facts(name: str, folder: Path) -> DatasetFacts | None:
             split_id=content["split_id"],
             store=content["store"],
             record="class" if content["classes"] else "unlabelled",
+            broken_test_images=skipped.count("test"),
         )
         return facts if facts.is_custom else None
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
