@@ -133,7 +133,7 @@ def _describe_evaluation(entries: Sequence[_Entry], words: Mapping[str, str]) ->
     if imported:
         yield f"encoders: {_list_names(imported)}"
     configs = [entry.cell.evaluation_config for entry in evaluated]
-    titles = [config.title for config in configs if config]
+    titles = [config.description for config in configs if config]
     line = f"evaluate: {_list_names(titles)} on {_list_datasets(evaluated, EVALUATION_PREFIX + _DATASET)}"
     fixed = [name for name in _list_fixed(evaluated) if name.startswith(EVALUATION_PREFIX)]
     if texts := _assign(evaluated, fixed, words):

@@ -347,6 +347,11 @@ class EvaluationConfig:
         return False
 
     @property
+    def description(self) -> str:
+        """Return the title, with any setting without which a reader would misread the score."""
+        return self.title
+
+    @property
     def note(self) -> str:
         """Return a table note about these settings, usually empty."""
         return ""

@@ -131,6 +131,11 @@ class FinetuneGrid(CandidateGrid):
     metrics = (TOP1, TOP5, MEAN_PER_CLASS, MAP11)
     candidate_class = FinetuneSpec
 
+    @property
+    def description(self) -> str:
+        share = _LIST_NAME.fullmatch(self.data.train)
+        return f"{self.title} with {share[1]} % of the labels" if share else self.title
+
     def varied_settings(self) -> Iterator[dict[str, Any]]:
         lengths = self.epochs or (None,)
         for learning_rate, decay, epochs in itertools.product(self.learning_rates, self.weight_decays, lengths):

@@ -46,7 +46,7 @@ def _describe_evaluations(cells: Sequence[Cell], pretrained_on: set[str]) -> str
     """Name the evaluations, each with its datasets, unless everything uses the one dataset of the pretraining."""
     datasets_by_title = defaultdict[str, dict[str, None]](dict)
     for cell in cells:
-        title = cell.evaluation_config.title if cell.evaluation_config else "no evaluation"
+        title = cell.evaluation_config.description if cell.evaluation_config else "no evaluation"
         datasets_by_title[title][title_dataset(cell.dataset)] = None
     if pretrained_on == {cell.dataset for cell in cells}:
         return join_words(datasets_by_title)
