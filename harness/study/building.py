@@ -90,6 +90,7 @@ class Builder:
             experiment = fitting
             table_spec = expand_experiment(experiment, profile)  # the same runs, without the dropped labels
         if not experiment.is_packaged:
+            _check_label_shares(table_spec)
             _check_batches(table_spec)
         if not self.only_runs:
             mention_ambiguous_labels(table_spec)
@@ -158,6 +159,18 @@ def _check_saved_options(saved: Experiment, profile: str) -> None:
     """Raise ConfigError for a mistake in the table options of a hand-edited file, which would fail the report."""
     stated = saved.mark_options_as_new(vars(saved.display))
     check_stated_options(stated, expand_experiment(stated, profile))
+
+
+def _check_label_shares(table_spec: TableSpec) -> None:
+    """Raise ConfigError if a run would fine-tune on too few images to see every class."""
+    for cell_seed in table_spec.cell_seeds:
+        for run in cell_seed.candidates:
+            facts = dataset_facts(run.data.dataset)
+            images = facts.images(run.data.train)
+            if facts.record == "class" and images < facts.classes:
+                problem = f"the list {run.data.train} of {run.data.dataset} has {pluralize(images, 'image')}"
+                remedy = "set evaluate.data.train to a larger list, such as balanced-50, or to train"
+                raise ConfigError(f"{problem}, fewer than the {facts.classes} classes", remedy)
 
 
 def _check_batches(table_spec: TableSpec) -> None:

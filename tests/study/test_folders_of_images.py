@@ -19,7 +19,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, find_labelled_datasets
 from harness.planning.plan import Plan
-from harness.planning.site import Site
+from harness.planning.site import Site, read_site
 from harness.specs.datasets import dataset_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
@@ -29,6 +29,7 @@ from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
 from tests.support.messages import mentions
 from tests.support.sweeps import declare
+from tests.support.written_runs import write_run
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "photos")
 EXAMPLE = str(CHECKOUT / "examples" / "photographs.yaml")
@@ -191,6 +192,33 @@ def test_unusable_images_give_one_sentence_and_save_nothing(
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, *names)
     assert saved_names() == []
+
+
+def test_too_few_labels_for_all_classes_are_refused_before_pretraining(capsys: pytest.CaptureFixture[str]) -> None:
+    command = ["run", "byol", "--evaluate-on", "./garden", "--evaluate", "finetune_semi", "--dry-run"]
+    assert main(command) == 2
+    assert mentions(capsys.readouterr().err, "balanced-1", "evaluate.data.train")
+    assert main([*command, "--set", "evaluate.data.train=balanced-10"]) == 0
+
+
+def test_the_plan_and_the_caption_state_the_share_of_labels(capsys: pytest.CaptureFixture[str]) -> None:
+    command = ["run", "byol", "--evaluate", "finetune_semi", "--name", "mine"]
+    assert main([*command, "--dry-run"]) == 0
+    assert "1 %" in capsys.readouterr().out
+    declare(command)
+    assert "1 %" in harness.Study("mine").report().tables["mine"].layout.caption
+
+
+def test_the_note_on_few_test_images_counts_no_broken_image() -> None:
+    for place, (name, content) in enumerate(FILES.items()):
+        write_file(Path("split", "train" if place % 20 else "test", name), content)
+    write_file(Path("split/test/rose/broken.jpg"), b"text")
+    declare(["run", "byol", "--evaluate-on", "./split", "--name", "mine"])
+    for cell_seed in harness.Study("mine").resolved.table_specs[0].cell_seeds:
+        write_run(read_site().store, cell_seed.evaluation, results={cell_seed.test_metric: 100.0})
+    legend = str(harness.Study("mine").report().tables["mine"].layout.legend)
+    assert mentions(legend, 3)
+    assert not mentions(legend, 4)
 
 
 def test_a_sweep_on_images_without_labels() -> None:
