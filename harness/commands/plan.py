@@ -86,9 +86,10 @@ def write_command_for_rest(command_line: str, oversized: OversizedCells) -> str:
 
 
 def _format_file(experiment: Experiment) -> str:
-    """Return an experiment's file. It has no folder, so it also states a name that the user has chosen."""
+    """Return an experiment's file. Unlike a saved file, it also states the user's name and snapshots."""
     name = {} if experiment.is_packaged or has_default_name(experiment) else {"name": experiment.name}
-    return format_yaml(name | to_file_content(experiment))
+    snapshots = {} if experiment.snapshot_every is None else {"snapshot_every": experiment.snapshot_every}
+    return format_yaml(name | to_file_content(experiment) | snapshots)
 
 
 def print_plan(

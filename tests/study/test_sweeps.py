@@ -112,6 +112,13 @@ def test_the_yaml_of_a_plan_gives_the_same_sweep(capsys: pytest.CaptureFixture[s
     assert mentions(line, "mine", "byol_r50_300ep", "objective.tau_base", "optimizer.base_lr", 1)
 
 
+def test_the_yaml_of_a_plan_keeps_the_snapshots(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "byol", "--snapshot-every", "5", "--yaml"]) == 0
+    Path("mine.yaml").write_text(capsys.readouterr().out)
+    (experiment,) = Study("mine.yaml").resolved.request.experiments
+    assert experiment.snapshot_every == 5
+
+
 def test_an_unwritable_folder_gives_one_sentence(capsys: pytest.CaptureFixture[str]) -> None:
     Path("experiments").touch()  # even root cannot write below a file
     assert main(["sweep", "byol_r50_300ep"]) == 2
