@@ -116,7 +116,8 @@ def _has_several(value: str) -> bool:
 
 
 def _write_setting(name: str, value: str) -> str:
-    return f"--grid={name}={value}" if _has_several(value) else f"--set={name}={value}"
+    is_swept = _has_several(value) or value.startswith(("log:", "linear:"))
+    return f"--grid={name}={value}" if is_swept else f"--set={name}={value}"
 
 
 def _split_option(option: str, value: str) -> list[str]:

@@ -80,6 +80,7 @@ def find_pretraining(command: str) -> PretrainSpec:
         ("raft --cross-model -10", f"{BYOL} --set objective.name=align --set objective.cross_model=-10"),
         ("byol lr=0.1,0.3 --epochs 2,3", f"{BYOL} --grid optimizer.base_lr=0.1,0.3 --grid schedule.epochs=2,3"),
         ("-m method=byol,simclr evaluate=linear,knn seed=4,5", "byol simclr --linear --knn --first-seed 4 --seeds 2"),
+        ("byol lr=log:0.01:1:3", f"{BYOL} --grid optimizer.base_lr=0.01,0.1,1"),
         ("tau=0.9,0.99", f"{BYOL} --grid objective.tau_base=0.9,0.99"),
         ("--over lr=log:0.1:1 --trials 2", f"{BYOL} --over optimizer.base_lr=log:0.1:1 --trials 2"),
         ("byol projector=[64,8]", f"{BYOL} --set model.projector=64,8"),
