@@ -52,7 +52,7 @@ class _AddLabel(Action):
         self, _parser: ArgumentParser, options: Namespace, argument: object, _option: str | None = None
     ) -> None:
         name, equals, text = str(argument).partition("=")
-        if not equals:
+        if not equals or any(mark in name for mark in "($"):  # the = of `Ours (k=4)` belongs to the text
             name = getattr(options, "last_row", "")
             text = str(argument)
         if not name:

@@ -160,6 +160,12 @@ def test_a_leading_zero_does_not_mean_octal(text: str, value: object) -> None:
     assert read_yaml(Path("mine.yaml")).data == {"epochs": value}
 
 
+@pytest.mark.parametrize("text", ["Ours (k=4)", r"$\lambda=25$"])
+def test_a_label_can_contain_an_equals_sign(text: str) -> None:
+    for label in (text, f"vicreg={text}"):
+        assert parse_arguments(["plan", "--method", "vicreg", "--label", label]).labels == {"vicreg": text}
+
+
 def test_help_is_not_a_setting() -> None:
     with pytest.raises(SystemExit) as end:
         parse_arguments(["run", "--help", "byol"])
