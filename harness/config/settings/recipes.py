@@ -6,7 +6,7 @@ These files accept the same names as `--set`, nested or dotted, and may extend a
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from harness.config.find_files import FileKind, is_file_name, read_with_bases
+from harness.config.find_files import USUAL_RECIPES, FileKind, is_file_name, read_with_bases
 from harness.config.place import Place, name_built_in_file
 from harness.config.settings.full_names import EMPTY_PROBLEM, find_empty_mapping, read_value
 from harness.config.settings.layers import Assignment, Layer, flatten_mapping, spell_out
@@ -82,6 +82,8 @@ def _check_recipe_keys(recipe: YamlDocument) -> None:
             remedy = f"give it on the command line, or in an experiment file with `recipe: {file}`"
             raise recipe.error(key, f"a recipe has only the settings of one pretraining run; {remedy}")
     if isinstance(method := recipe.data.get("method"), str):
+        if method in USUAL_RECIPES:  # in the command, it would be another row
+            raise recipe.error("method", f"leave it out, and write `extends: {method}`")
         raise recipe.error("method", f"leave it out, and name the method in the command: `harness run {method} {file}`")
 
 

@@ -142,6 +142,7 @@ def test_an_augmentation_setting_of_a_cell_changes_the_views_of_its_grid() -> No
         ("extends: byol\noptimizer.base_lr: 1\noptimizer: {base_lr: 2}", ["mine.yaml:3", "optimizer.base_lr"]),
         ("extends: byol\nevaluate.epochs: 3", ["mine.yaml:2", "recipe: mine.yaml"]),
         ("extends: byol\ngrid: {lr: [1, 2]}", ["mine.yaml:2", "recipe: mine.yaml"]),
+        ("extends: byol\nmethod: simclr", ["mine.yaml:2", "extends: simclr"]),
         ("extends: byol\nmethod: moco", ["mine.yaml:2", "harness run moco mine.yaml"]),
         ("method: byol\nmethod_kwargs: {proj_output_dim: 256}", ["mine.yaml", "docs/coming-from.md"]),
         ("extends: dino", ["harness run dino mine.yaml"]),
