@@ -132,6 +132,8 @@ def ends_with(name: str, ending: str) -> bool:
 def suggest_settings(word: str, names: Collection[str]) -> str:
     """Return a hint for an unknown name: the most similar settings, and the command that lists all settings."""
     last = word.lower().replace("-", "_").rpartition(".")[2]
+    if last in ("seed", "seeds"):
+        return "use --seeds N and --first-seed N, or `seeds:` in an experiment's file"
     endings = [*dict.fromkeys(name.rpartition(".")[2] for name in names), *chain(*SYNONYMS)]
     near = difflib.get_close_matches(last, endings, n=1, cutoff=0.75)
     if not near:  # such as `proj_dim` or `ema`

@@ -222,6 +222,7 @@ def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None
         ("dino --local.crop_scale 0.1,0.3", ["local.crop_scale=[0.1,0.3]"]),
         ("byol evaluate.lr=0.1,0.3", ["evaluate.lr=[0.1,0.3]"]),
         ("byol seed=1,5", ["--first-seed"]),
+        ("byol --grid seed=0,1,2", ["--seeds", "--first-seed"]),
         ("--config-name byol.yaml", ["docs/coming-from.md"]),
         ("dino --temperature 0.2", ["teacher_temperature"]),
         ("byl", ["byol"]),
