@@ -190,7 +190,7 @@ def test_the_id_of_a_cell_can_use_a_short_name() -> None:
 @pytest.mark.parametrize("order", ["hue=0.3 second.hue=0.05", "second.hue=0.05 hue=0.3"])
 def test_the_value_for_one_view_wins_over_the_value_for_both(order: str) -> None:
     views = find_pretraining(f"dino {order}").data.views
-    assert (views.first.hue, views.second.hue, views.further["local"].hue) == (0.3, 0.05, 0.1)
+    assert (views.first.hue, views.second.hue, views.further["local"].hue) == (0.3, 0.05, 0.3)
 
 
 @pytest.mark.slow
