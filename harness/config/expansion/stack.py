@@ -169,9 +169,11 @@ class StackReader:
         values = list_values(final)
         reasons = {name: explain_lack(name, assignment.value, values) for name, assignment in named.items()}
         ignored = {name: reason for name, reason in reasons.items() if reason}
-        for layer in layers:
-            for name in _select_stated(layer, upper).keys() & ignored:
-                del layer[name]
+        if ignored:
+            left_out = set(cell.left_out)
+            for layer in layers:
+                left_out |= {(name, layer[name].where) for name in _select_stated(layer, upper).keys() & ignored}
+            layers = self._spell_out([*lower, *upper], left_out)  # again, because such a value may name a preset
 
         base = overlay(self._spell_out(built_in[:1]))
         derived = merge(*self._spell_out([*lower, upper[0]]))
