@@ -165,8 +165,9 @@ def test_the_multiplier_of_a_recipe_file_keeps_the_key_of_a_class_without_a_pred
     assert list_keys(table_spec, "simsiam") != list_keys(expand("simsiam"), "simsiam")
 
 
-@pytest.mark.parametrize("name", soak_except(["dino", "lejepa", "moco", "simsiam"], "moco"))
+@pytest.mark.parametrize("name", soak_except(["dino", "moco"], "moco"))
 def test_reading_an_example_and_executing_it_find_the_same_unused_settings(name: str, runs: RunsFolder) -> None:
+    """Only the source of a direct subclass of `Method` shows which settings it reads."""
     file = EXAMPLE_METHODS[name]
     assert find_unused_settings(example_spec(name), file, runs, CLASS_SETTINGS) == set(read_method(file).unused)
 
