@@ -82,7 +82,7 @@ def load_plain_method(store: RunsFolder, key: str) -> Method:
         # a custom method may draw constants that it does not save, so it is built from the run's seed
         torch.default_generator.manual_seed(spec.seed)
         encoder = None if backbone is None else build_backbone(backbone, store)
-        method = build_method(spec, state.classes, store.run_folder(key) / METHOD_COPY_NAME, encoder)
+        method = build_method(spec, state.classes, store.run_folder(key) / METHOD_COPY_NAME, encoder, state.updates)
     method.load_state_dict(state.method)
     method.views = len(spec.sized_views())
     method.step = state.updates - 1

@@ -68,6 +68,7 @@ class Method(nn.Module):
 
     views: int = 1
     uses_labels: bool = False
+    total: int = 1
 
     def __init__(self) -> None:
         super().__init__()
@@ -77,7 +78,7 @@ class Method(nn.Module):
         self.gather_all: Callable[[Tensor], Tensor] = gather_in_one_process
         self.outputs: Outputs = {}
         self.step = 0
-        self.total = 1
+        self.total = type(self).total  # a custom class gets it from its run
         self.microbatch = 0
         self.parameter_groups: dict[str, ParameterGroup] = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext

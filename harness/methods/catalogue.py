@@ -16,9 +16,9 @@ from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 
 
 def build_method(
-    spec: PretrainSpec, classes: int, method_file: Path | None = None, encoder: Encoder | None = None
+    spec: PretrainSpec, classes: int, method_file: Path | None = None, encoder: Encoder | None = None, total: int = 1
 ) -> Method:
-    """Create a method initialised from torch's global RNG; only a custom method needs `method_file`.
+    """Create a method initialised from torch's global RNG; only a custom method needs `method_file` and `total`.
 
     Without `encoder`, the method gets the ResNet that the spec names, which is initialised first.
     """
@@ -30,7 +30,7 @@ def build_method(
         return Supervised(build_classifier(spec.model, encoder, classes), classes, objective.label_smoothing)
     if objective.name == "own":
         assert method_file is not None, "a custom method is read from its file"
-        return build_custom_method(spec, encoder, method_file)
+        return build_custom_method(spec, encoder, method_file, total)
     if objective.name == "align":
         return RAFT(spec, encoder)
     if objective.beta > 0:

@@ -22,8 +22,8 @@ from harness.specs.pretraining import PretrainSpec
 _SET_BY_TRAIN_LOOP = ("step", "total", "microbatch", "offset", "outputs", "views")  # attributes of every `Method`
 
 
-def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
-    """Load the run's copy of a method file, and create the method that it defines."""
+def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path, total: int) -> Method:
+    """Load the run's copy of a method file, and create the method that it defines for `total` steps."""
     identity = spec.objective.method
     assert identity is not None, "built-in methods have no file"
     source = read_code_copy(path, identity.sha256)
@@ -32,9 +32,9 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     with _explain_errors(path), refuse_uncopied_imports(path):
         defined = getattr(execute_code(source, path), identity.name)
         if not isinstance(defined, type):
-            method = _with_checks(LossFunction, path)(spec, encoder, defined)
+            method = _with_checks(LossFunction, path, total)(spec, encoder, defined)
         elif issubclass(defined, Method):
-            method = _with_checks(defined, path)(spec, encoder, **spec.objective.settings)
+            method = _with_checks(defined, path, total)(spec, encoder, **spec.objective.settings)
         else:
             raise CustomCodeError(
                 f"{path}: {identity.name} must be a subclass of Siamese or Method from harness.methods"
@@ -42,6 +42,7 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise CustomCodeError(f"{path}: {identity.name} has no encoder", "store it with `self.encoder = encoder`")
     untouched = Method()
+    untouched.total = total
     untouched.views = len(spec.sized_views())
     vars(method).setdefault("views", untouched.views)  # in place of the default of its class
     for name in _SET_BY_TRAIN_LOOP:  # a setting stored under such a name would be silently overwritten
@@ -54,9 +55,10 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     return method
 
 
-def _with_checks(cls: type[Method], path: Path) -> type[CheckedMethod]:
+def _with_checks(cls: type[Method], path: Path, total: int) -> type[CheckedMethod]:
     """Return a subclass of `cls` wrapped by `CheckedMethod`, with unchanged parameter names."""
-    return type(cls.__name__, (CheckedMethod, cls), {"method_file": path, "__module__": cls.__module__})
+    attributes = {"method_file": path, "total": total, "__module__": cls.__module__}  # `__init__` may read `total`
+    return type(cls.__name__, (CheckedMethod, cls), attributes)
 
 
 class CheckedMethod(Method):

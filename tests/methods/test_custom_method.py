@@ -210,6 +210,12 @@ def test_a_bare_loss_gets_representations_but_no_projections(tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("float64")
+def test_a_class_knows_the_number_of_steps_when_it_is_built(tmp_path: Path) -> None:
+    state = start(write(tmp_path, "self.warmup = self.total // 4"))
+    assert (state.total, state.method.warmup) == (16, 4)
+
+
+@pytest.mark.usefixtures("float64")
 def test_terms_are_means_over_the_groups(tmp_path: Path) -> None:
     """Check that scalars beside the loss become metrics, and that a method knows its settings and its update."""
     result = "self.weight * distance, {'distance': distance, 'when': torch.tensor(self.step / self.total)}"

@@ -93,7 +93,7 @@ def test_the_colour_augmentation_has_a_private_cache(shared: Path) -> None:
 def test_a_custom_method_that_compiles_has_a_private_cache(shared: Path, tmp_path: Path) -> None:
     path = write_module_method(tmp_path)
     spec = custom_method_spec(path)
-    build_custom_method(spec, ResNet("resnet18"), path)
+    build_custom_method(spec, ResNet("resnet18"), path, total=1)
     assert is_closed_to_others(Path(cache_dir()), shared)
 
 
