@@ -250,6 +250,7 @@ def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay:
         ("1 / 0", "distance", ["mine.py", 8, "1 / 0", "ZeroDivisionError"]),
         ("del self.encoder", "distance", ["mine.py", "Mine", "self.encoder = encoder"]),
         ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", ["Mine", "parameter_groups", "haed"]),
+        ("self.encoder = torch.nn.Sequential(encoder, torch.nn.Dropout())", "distance", ["mine.py", "self.encoder"]),
         ("self.views = 1", "distance", ["mine.py", "Mine", "self.views"]),
         ("self.offset = 0.5", "distance", ["mine.py", "Mine", "self.offset"]),
         ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", ["mine.py", "Mine", "self.step"]),
