@@ -84,8 +84,12 @@ class CheckedMethod(Method):
         with hook, _explain_errors(self.method_file):
             loss, named = _split_result(super().loss(*views), views[0].device, self.method_file)
         images = len(views[0])
-        outputs = {name: tensor for name, tensor in named.items() if tensor.ndim > 0}
-        outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if tensor.ndim == 0}
+        outputs: Outputs = {}
+        for name, value in named.items():
+            if isinstance(value, Tensor) and value.ndim > 0:
+                outputs[name] = value
+            else:  # a count or a number from the CPU must be averaged like any other term
+                outputs[TERM_PREFIX + name] = loss.new_zeros(1) + value
         if "representations" not in outputs:
             if not encoded:
                 remedy = "return its features for the first view along with the loss, as {'representations': features}"
@@ -122,17 +126,17 @@ class LossFunction(Siamese):
         return self._function(batch, **self.objective.settings)
 
 
-def _split_result(result: Any, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
-    """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
+def _split_result(result: Any, device: torch.device, path: Path) -> tuple[Tensor, dict[str, Tensor | float]]:
+    """Return the loss and the named values that a user's code returned; raise CustomCodeError for anything else."""
     loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
     check_scalar(loss, "the loss", device, path)
-    if not isinstance(named, dict) or not all(_is_named_tensor(name, value) for name, value in named.items()):
+    if not isinstance(named, dict) or not all(_is_named_value(name, value) for name, value in named.items()):
         raise CustomCodeError(f"{path}: the second return value must be a dict of tensors, such as {{'my_term': term}}")
     return loss, named
 
 
-def _is_named_tensor(name: object, value: object) -> bool:
-    return isinstance(name, str) and name.isidentifier() and isinstance(value, Tensor)
+def _is_named_value(name: object, value: object) -> bool:
+    return isinstance(name, str) and name.isidentifier() and isinstance(value, Tensor | int | float)
 
 
 @contextmanager

@@ -216,6 +216,13 @@ def test_a_class_knows_the_number_of_steps_when_it_is_built(tmp_path: Path) -> N
 
 
 @pytest.mark.usefixtures("float64")
+def test_counts_and_python_numbers_are_logged(tmp_path: Path) -> None:
+    state = start(write(tmp_path, result="distance, {'count': a.isfinite().sum(), 'weight': self.weight}"))
+    metrics = state.last_update_metrics(train_step(state, [noise_views(8)])[0])
+    assert (metrics["term_count"], metrics["term_weight"]) == (8 * 4, 3)
+
+
+@pytest.mark.usefixtures("float64")
 def test_terms_are_means_over_the_groups(tmp_path: Path) -> None:
     """Check that scalars beside the loss become metrics, and that a method knows its settings and its update."""
     result = "self.weight * distance, {'distance': distance, 'when': torch.tensor(self.step / self.total)}"
@@ -255,7 +262,7 @@ def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay:
         ("self.offset = 0.5", "distance", ["mine.py", "Mine", "self.offset"]),
         ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", ["mine.py", "Mine", "self.step"]),
         ("", "distance + c", ["mine.py", 12, "return distance + c", "NameError"]),
-        ("", "distance, {'term': 1.0}", ["mine.py", "my_term"]),
+        ("", "distance, {'term': [1.0]}", ["mine.py", "my_term"]),
         ("", "distance, {'projections': a[:2]}", ["mine.py", "projections", 8, "(2, 4)"]),
         ("", "a", ["mine.py", "(8, 4)"]),
     ],
