@@ -34,6 +34,9 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path, total:
         if not isinstance(defined, type):
             method = _with_checks(LossFunction, path, total)(spec, encoder, defined)
         elif issubclass(defined, Method):
+            if not defined.loss_range.__module__.startswith("harness."):
+                problem = f"{path}: {identity.name} overrides `loss_range`, which has no effect"
+                raise CustomCodeError(problem, "declare the range with @method(loss_range=(low, high))")
             method = _with_checks(defined, path, total)(spec, encoder, **spec.objective.settings)
         else:
             raise CustomCodeError(

@@ -258,6 +258,7 @@ def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay:
         ("del self.encoder", "distance", ["mine.py", "Mine", "self.encoder = encoder"]),
         ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", ["Mine", "parameter_groups", "haed"]),
         ("self.encoder = torch.nn.Sequential(encoder, torch.nn.Dropout())", "distance", ["mine.py", "self.encoder"]),
+        ("pass\n    def loss_range(self): return 0, 1", "distance", ["mine.py", "Mine", "@method"]),
         ("self.views = 1", "distance", ["mine.py", "Mine", "self.views"]),
         ("self.offset = 0.5", "distance", ["mine.py", "Mine", "self.offset"]),
         ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", ["mine.py", "Mine", "self.step"]),
