@@ -33,6 +33,7 @@ from harness.models.resnet import find_foreign_encoders
 from harness.specs.method_analysis import MULTIPLIED_PARTS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
+from harness.tracking.code_version import digest_method_check
 from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import draw_noise_views
@@ -77,6 +78,7 @@ def check_at_first_use(
         "views": len(spec.sized_views()),
         "images": spec.bn_batch_size,
         "torch": torch.__version__,
+        "sources": digest_method_check(),
     }
     verdict_file = store.check_file(METHOD_CHECKS_FOLDER, facts)
 

@@ -87,6 +87,11 @@ def digest_compiled_code() -> str:
     return digest_json(hash_files(PACKAGE_FOLDER, (*SHARED_FILES, "evaluation", *COMPILE_CHECK_FILES)))
 
 
+def digest_method_check() -> str:
+    """Return the digest of the method check, and of the code with which it trains a custom method."""
+    return digest_json(hash_files(PACKAGE_FOLDER, (*SHARED_FILES, "execution/method_check")))
+
+
 def list_evaluation_patterns() -> tuple[str, ...]:
     """Return the files that all kinds of evaluation share; each kind is a folder with a spec.py."""
     specs = [file for file in read_sources(PACKAGE_FOLDER) if re.fullmatch(r"evaluation/\w+/spec\.py", file)]

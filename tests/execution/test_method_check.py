@@ -197,6 +197,21 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
+def test_a_verdict_ends_when_the_code_of_the_check_changes(
+    runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = write_module_method(tmp_path)
+    checked = Mock(return_value=[])
+    monkeypatch.setattr(method_check, "check_method", checked)
+    for number, source in enumerate((b"LIMIT = 1", b"LIMIT = 1", b"LIMIT = 2")):
+        package = tmp_path / f"package{number}"
+        (package / "execution").mkdir(parents=True)
+        (package / "execution/method_check.py").write_bytes(source)
+        monkeypatch.setattr("harness.tracking.code_version.PACKAGE_FOLDER", package)
+        method_check.check_at_first_use(custom_method_spec(path), path, runs)
+    assert checked.call_count == 2
+
+
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_pass(name: str, tmp_path: Path) -> None:
     check(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
