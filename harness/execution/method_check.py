@@ -26,7 +26,7 @@ from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.core.files import read_file, write_json
 from harness.execution.encoders import build_described_encoder
 from harness.methods.base import Method
-from harness.methods.byol import TargetNetwork
+from harness.methods.byol import MovingAverage, TargetNetwork
 from harness.methods.siamese import Siamese
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
@@ -327,7 +327,7 @@ def _check_saved_encoder(state: TrainingState, spec: PretrainSpec, store: RunsFo
 
 
 def _describe_idle_parts(spec: PretrainSpec, file: Path, store: RunsFolder, small: PretrainSpec) -> Iterator[str]:
-    """Yield a remark for buffers that never change and for unused small crops; refuse a target that is left behind."""
+    """Yield a remark for buffers or EMAs that never change and for unused crops; refuse a target left behind."""
     state = _build_small_state(spec, small, file, store)
     method = state.method
     before = _summarize_result(state, torch.zeros(()))
@@ -341,6 +341,10 @@ def _describe_idle_parts(spec: PretrainSpec, file: Path, store: RunsFolder, smal
     if constant := [f"`self.{name}`" for name in saved if before[name] == after[name]]:
         remedy = "assign to state in `after_update`, and register a constant with `persistent=False`"
         yield f"no step of {method.name} changes {_list_some(constant)}; {remedy}"
+    averages = {name: part for name, part in method.named_modules() if isinstance(part, MovingAverage)}
+    still = [f"`self.{name}`" for name, average in averages.items() if not average.updates]
+    if still and spec.objective.target != "constant":
+        yield f"no step of {method.name} moves {_list_some(still)}; call `follow` in `after_update`"
 
     views = _draw_views(state, small)
     if crops := [view.requires_grad_() for view in views[2:]]:

@@ -185,6 +185,16 @@ def test_a_changed_projector_must_reach_the_target(change: str, tmp_path: Path) 
     check(path)
 
 
+@pytest.mark.parametrize("average", ["MovingAverage(encoder)", "torch.nn.ModuleList([MovingAverage(encoder)])"])
+def test_a_second_average_that_never_moves_is_named(average: str, runs: RunsFolder, tmp_path: Path) -> None:
+    path = tmp_path / "mine.py"
+    change = f"from harness.methods import MovingAverage; self.slow = {average}"
+    path.write_text(CHANGED_PROJECTOR.format(change=change))
+    (remark,) = method_check.check_method(custom_method_spec(path), path, runs)
+    assert "self.slow" in remark
+    assert "self.target" not in remark
+
+
 def test_a_loss_may_take_the_gradient_of_a_temporary_tensor(tmp_path: Path) -> None:
     check(write_module_method(tmp_path, loss="z = z + torch.zeros(4, requires_grad=True)"))
 
