@@ -21,7 +21,7 @@ from harness.config.experiment.labels import (
     value_to_label,
 )
 from harness.config.find_files import short_name
-from harness.config.settings.names import EVALUATION_PREFIX
+from harness.config.settings.names import EVALUATION_PREFIX, split_views
 from harness.core.text import join_words, shorten_hashes
 from harness.reporting.layouts.adapted_layout import add_paper_names
 
@@ -165,8 +165,9 @@ def _find_differing(cells: Sequence[Cell], table_spec: TableSpec) -> Iterator[_D
     values = {setting.name: setting.values.items() for setting in found}
     # of the two image sizes, the one that all rows have is stated
     repeated = USUALLY_EQUAL | {_PRETRAINING_SIZE: _EVALUATION_SIZE, _EVALUATION_SIZE: ""}
+    swept = split_views(dict.fromkeys(table_spec.experiment.varied), earlier=values)
     for setting in found:
-        is_swept = any(f"{setting.name}.".startswith(f"{name}.") for name in table_spec.experiment.varied)
+        is_swept = any(f"{setting.name}.".startswith(f"{name}.") for name in swept)
         repeats_another = setting.values.items() <= values.get(repeated.get(setting.name, ""), {}.items())
         if not repeats_another and (not is_swept or setting.name in _WITH_VALUES):
             yield setting

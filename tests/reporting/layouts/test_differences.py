@@ -62,7 +62,14 @@ def test_two_methods_state_a_setting_of_the_objective_that_both_have() -> None:
 
 @pytest.mark.parametrize(
     "grid",
-    [{"bn_batch_size": [32, 64]}, {"augmentations": ["byol", "crop_only"]}, {"backbone": ["resnet18", "resnet34"]}],
+    [
+        {"bn_batch_size": [32, 64]},
+        {"augmentations": ["byol", "crop_only"]},
+        {"backbone": ["resnet18", "resnet34"]},
+        {"grayscale_prob": [0, 0.5]},
+        {"blur_prob": [0, 0.5]},
+        {"crop_scale": [[0.2, 1], [0.5, 1]]},
+    ],
     ids=lambda grid: next(iter(grid)),
 )
 def test_what_a_column_shows_is_not_repeated(grid: dict[str, Any]) -> None:
