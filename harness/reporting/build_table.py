@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
 
 from harness.config.expansion.cell import Cell, ReplacedSetting
 from harness.config.expansion.descriptions import (
@@ -23,6 +22,7 @@ from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import title_dataset
 from harness.reporting.baseline import compare_with_baseline
 from harness.reporting.frame import choose_best_cell, list_hidden_cells, score_cells, tabulate_results
+from harness.reporting.layouts.adapted_layout import find_used_values
 from harness.reporting.layouts.experiment_layout import sort_trials
 from harness.reporting.layouts.protocol_tables import (
     IMAGE_COUNT_TABLE,
@@ -31,7 +31,7 @@ from harness.reporting.layouts.protocol_tables import (
 )
 from harness.reporting.layouts.sweep_figure import lay_out_figure
 from harness.reporting.layouts.sweep_layout import has_candidates
-from harness.reporting.layouts.table_layout import TableLayout, TableRow
+from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.replacements import (
     describe_evaluation_scale,
     describe_scale,
@@ -206,7 +206,7 @@ def _describe_cells(layout: TableLayout, table_spec: TableSpec, results: Results
             is_imported=imported is not None and not read_description(imported).run_key,
             replaced_dataset=_find_replaced_dataset(cell) if layout.has_paper else None,
             replaced=replaced.get(cell.id, ()),
-            used_values=_find_used_values(cell, row, layout) if row else {},
+            used_values=find_used_values(cell, row, layout) if row else {},
             varied_settings={name: cell.settings[name] for name in varied if cell.settings.get(name) is not None},
             remarks=collect_remarks(cell, results),
         )
@@ -225,28 +225,6 @@ def _list_varied_settings(cells: Sequence[Cell]) -> list[str]:
 def _find_replaced_dataset(cell: Cell) -> ReplacedSetting | None:
     scored_on = "evaluate.data.dataset" if cell.evaluation_config else "data.dataset"
     return next((change for change in cell.deviations.from_paper if change.setting == scored_on), None)
-
-
-def _find_used_values(cell: Cell, row: TableRow, layout: TableLayout) -> dict[str, Any]:
-    """Return the values of a cell's runs where they differ from the labels of its row, by column.
-
-    A setting whose value is None has no effect. Labels may be capitalised, as in `ImageNet`.
-    """
-    if cell.pretraining is None:
-        return {}
-    used = {}
-    for column, setting in layout.shown_settings(cell.id).items():
-        value = _read_setting(cell, setting)
-        if value not in (None, row[column], str(row[column]).lower()):
-            used[column] = value
-    return used
-
-
-def _read_setting(cell: Cell, setting: str) -> Any:
-    """Return the value of a cell's setting, given a path such as `model.projector[-1]`."""
-    path, _, index = setting.partition("[")
-    value = cell.settings_with_defaults[path]
-    return value[int(index.removesuffix("]"))] if index else value
 
 
 def _describe_scale(layout: TableLayout, table_spec: TableSpec) -> str:

@@ -18,9 +18,10 @@ from harness.reporting.layouts.table_layout import (
     NumberColumn,
     TableRow,
     cells_by_group,
+    format_setting,
 )
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, TOO_FEW_SEEDS, CellNumber, Difference
-from harness.reporting.table import Table, format_setting
+from harness.reporting.table import Table
 from harness.specs.datasets import is_synthetic
 from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
 from harness.specs.kinds import get_metric

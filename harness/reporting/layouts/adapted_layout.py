@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from harness.config.expansion.cell import Cell
 from harness.config.expansion.expand import declared_cell_ids
@@ -22,6 +23,7 @@ from harness.reporting.layouts.table_layout import (
     TableLayout,
     TableRow,
     cells_by_group,
+    format_setting,
     read_table_layout,
 )
 
@@ -60,6 +62,50 @@ def add_paper_names(table_spec: TableSpec) -> TableSpec:
         return table_spec
     names = read_table_layout(table_id).cell_names()
     return table_spec.relabel({UNTRAINED_CELL: UNTRAINED_TITLE} | names)
+
+
+def name_swept_rows(table_spec: TableSpec) -> TableSpec:
+    """Name the rows as the paper's table does, and add the values that we train in place of those in the names.
+
+    Only the paper's layout has columns for these values.
+    """
+    experiment = table_spec.experiment
+    if not experiment.table:
+        return table_spec
+    layout = read_table_layout(experiment.table)
+    places = layout.locate_cells()
+    used = defaultdict[tuple[str, str], list[str]](list)
+    for cell in table_spec.all_cells:
+        row, _ = places.get(cell.row, ({}, NO_GROUP))
+        for column, value in find_used_values(cell, row, layout).items():
+            if layout.settings[column] not in experiment.varied:  # or a column shows it
+                used[cell.row, layout.columns[column]].append(format_setting(value))
+    names = layout.cell_names()
+    for (row_id, title), texts in used.items():
+        names[row_id] += f" (ours: {describe_values({title: ' or '.join(dict.fromkeys(texts))})})"
+    return table_spec.relabel({UNTRAINED_CELL: UNTRAINED_TITLE} | names)
+
+
+def find_used_values(cell: Cell, row: TableRow, layout: TableLayout) -> dict[str, Any]:
+    """Return the values of a cell's runs where they differ from the labels of its row, by column.
+
+    A setting whose value is None has no effect. Labels may be capitalised, as in `ImageNet`.
+    """
+    if cell.pretraining is None:
+        return {}
+    used = {}
+    for column, setting in layout.settings.items():
+        value = None if row.get(column) is None else _read_setting(cell, setting)
+        if value is not None and value not in (row[column], str(row[column]).lower()):
+            used[column] = value
+    return used
+
+
+def _read_setting(cell: Cell, setting: str) -> Any:
+    """Return the value of a cell's setting, given a path such as `model.projector[-1]`."""
+    path, _, index = setting.partition("[")
+    value = cell.settings_with_defaults[path]
+    return value[int(index.removesuffix("]"))] if index else value
 
 
 def describe_changes(experiment: Experiment) -> str:

@@ -18,7 +18,7 @@ from harness.config.find_files import short_name
 from harness.config.saving import list_own_texts
 from harness.config.settings.names import EVALUATION_PREFIX
 from harness.core.formulas import is_harmless_latex
-from harness.reporting.layouts.adapted_layout import adapt_papers_layout, add_paper_names
+from harness.reporting.layouts.adapted_layout import adapt_papers_layout, name_swept_rows
 from harness.reporting.layouts.added_metrics import add_metrics
 from harness.reporting.layouts.differences import describe_differences, tabulate_settings
 from harness.reporting.layouts.published_numbers import read_published
@@ -42,7 +42,7 @@ def build_layout(table_spec: TableSpec) -> TableLayout:
         raise experiment.error("matrix", "needs two grids, or several methods and a grid; add one, or use --no-matrix")
     _check_cells_can_compete(table_spec)
     adapted = adapt_papers_layout(table_spec)
-    layout = add_metrics(adapted, table_spec) if adapted else derive_layout(add_paper_names(table_spec))
+    layout = add_metrics(adapted, table_spec) if adapted else derive_layout(name_swept_rows(table_spec))
     labels = experiment.display.labels
     metrics = [column.metric for column in layout.number_columns()]
     titles = {read_metric_name(name, metrics): text for name, text in labels.items()}

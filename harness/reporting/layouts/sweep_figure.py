@@ -9,7 +9,7 @@ from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.definition import Experiment
 from harness.config.experiment.labels import METHOD_COLUMN
 from harness.config.settings.search import SearchRange, parse_search_space
-from harness.reporting.layouts.adapted_layout import add_paper_names
+from harness.reporting.layouts.adapted_layout import name_swept_rows
 from harness.reporting.layouts.sweep_caption import write_sweep_caption
 from harness.reporting.layouts.sweep_layout import (
     choose_label_columns,
@@ -53,7 +53,7 @@ def lay_out_figure(layout: TableLayout, table_spec: TableSpec) -> SweepFigure | 
     """Return None for a table of the papers, which have their own figures, and if the cells have different metrics."""
     if layout.has_paper or layout.cell_metrics:
         return None
-    table_spec = add_paper_names(table_spec)
+    table_spec = name_swept_rows(table_spec)
     columns = choose_label_columns(table_spec)
     first_column, *_ = columns
     axes = list_axes(table_spec)

@@ -11,6 +11,7 @@ from harness.config.experiment.labels import describe_values
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root
+from harness.core.text import shorten_hashes
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.specs.kinds import get_metric
 from harness.specs.meanings import list_settings
@@ -333,6 +334,10 @@ def _label_in_words(title: str, value: LabelValue | dict[str, str]) -> str:
     if value is None or isinstance(value, str):
         return value or ""
     return describe_values({title: value})
+
+
+def format_setting(value: object) -> str:
+    return f"{value:.4g}" if isinstance(value, float) else shorten_hashes(value)
 
 
 def cells_by_group(row: TableRow) -> dict[str, str]:

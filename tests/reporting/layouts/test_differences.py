@@ -1,6 +1,7 @@
 """Check that a caption states the settings in which the rows differ, and none that a column shows."""
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -134,3 +135,14 @@ def test_a_swept_setting_that_a_method_lacks_does_not_apply_to_any_of_its_trials
     (note,) = describe_unapplied_settings(table_spec)
     assert "SimCLR" in note
     assert "0.2" not in note
+
+
+@pytest.mark.parametrize(("profile", "trained"), [("laptop", 16), ("imagenet", 256)])
+def test_a_sweep_of_a_papers_table_names_each_row_with_the_value_that_is_trained(profile: str, trained: int) -> None:
+    resolved = Study("14b", profile=profile, grid={"lr": [0.1, 0.2]}).resolved
+    (table_spec,) = resolved.table_specs
+    (layout,) = resolved.layouts.values()
+    cell = next(cell for cell in table_spec.cells if cell.row == "dim_256")
+    assert cell.settings["model.projector"][-1] == trained
+    (row,) = (row for row in layout.rows if row["cell"] == cell.id)
+    assert set(re.findall(r"\d+", str(row["method"]))) == {"256", str(trained)}
