@@ -72,6 +72,8 @@ def _describe_topic(table_spec: TableSpec) -> str:
     varied = join_titles(experiment, experiment.varied)
     if experiment.display.shows_trials:
         topic = f"Trials of {varied} for {subject}"
+    elif experiment.is_final_table and experiment.table:
+        topic = f"{subject} with tuned {varied}"
     elif experiment.is_final_table:
         topic = _describe_tuned(table_spec, titles)
     elif varied:

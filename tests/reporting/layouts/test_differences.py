@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,10 @@ from harness.config.expansion.expand import expand_table
 from harness.reporting.formats.markdown import render_notes
 from harness.reporting.layouts.differences import describe_differences
 from harness.study.study import Study
+from harness.tracking.records import Record
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder
 from tests.support.messages import mentions
+from tests.support.sweeps import declare, expand_named, finish
 
 pytestmark = pytest.mark.usefixtures("outside_checkout", "without_mlflow")
 
@@ -146,3 +149,10 @@ def test_a_sweep_of_a_papers_table_names_each_row_with_the_value_that_is_trained
     assert cell.settings["model.projector"][-1] == trained
     (row,) = (row for row in layout.rows if row["cell"] == cell.id)
     assert set(re.findall(r"\d+", str(row["method"]))) == {"256", str(trained)}
+
+
+def test_the_caption_of_the_best_rows_of_a_papers_table_names_the_table(write_record: Callable[..., Record]) -> None:
+    declare(["sweep", "20", "--grid", "lr=0.1,0.2", "--name", "mine"])
+    cell_ids = expand_named("mine").cell_ids
+    finish(write_record, "mine", {cell_id: 50.0 + place for place, cell_id in enumerate(cell_ids)})
+    assert "Table 20" in Study("mine.best").resolved.layouts["mine.best"].caption
