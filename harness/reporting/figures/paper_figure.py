@@ -52,12 +52,17 @@ def draw_paper_figure(
     points = points[is_expected | points["y"].notna()]
     rows = points.astype(object).where(points.notna(), None).to_numpy()
     label_use = dict.fromkeys(note for name in figure.cell_ids for note in describe_label_use(plot.table_specs[name]))
+    layout = tables[figure.table_ids()[0]].layout
+    description = _write_caption(figure, plot, drawn, datasets)
+    notes = [description] if layout.custom_caption else []
+    notes += _list_notes(points[points["of"] == "ours"], tables)
     return Drawing(
         figure=figure.figure,
         name=f"figure{figure.figure}",
         picture=picture,
-        caption=_write_caption(figure, plot, drawn, datasets),
-        notes=(*_list_notes(points[points["of"] == "ours"], tables), *label_use, *figure.notes),
+        caption=layout.custom_caption or description,
+        notes=(*notes, *label_use, *figure.notes),
+        raw_latex=layout.raw_latex,
         source=figure.source if "paper" in set(drawn["of"]) else "",
         csv=join_rows([list(points.columns), *rows]),
     )

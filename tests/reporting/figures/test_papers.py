@@ -250,3 +250,12 @@ def test_a_label_cannot_be_a_formula_in_the_csv_file() -> None:
     figure = replace(resolved.figures[0], draw=plot_formula)
     points = read_points(draw(replace(resolved, figures=(figure,))))
     assert set(zip(points["series"], points["x"], strict=True)) == {("'=1+1", -1.0)}
+
+
+def test_a_custom_caption_moves_the_description_into_the_notes() -> None:
+    usual = draw(select("3a"))
+    drawing = draw(select("3a", caption=r"Mine, as in \cite{mine}"))
+    assert usual
+    assert drawing
+    assert r"\caption{Mine, as in \cite{mine}}" in render_drawing(drawing, [])["tex"].decode()
+    assert usual.caption in drawing.notes
