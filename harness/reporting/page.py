@@ -58,13 +58,14 @@ class Page:
     """Everything that the page shows.
 
     `run_progress` maps the key of each active run to its progress, from 0 to 1.
-    `profile` is empty if it affects no run.
+    `profile` is empty if it affects no run. `seeds` is the number that the command has chosen for the papers' tables.
     """
 
     profile: str
     tables: tuple[Table, ...]
     table_specs: tuple[TableSpec, ...]
     results: Results
+    seeds: int | None = None
     figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
     run_progress: Mapping[str, float] = field(default_factory=dict)
@@ -77,6 +78,12 @@ class Page:
     @property
     def title(self) -> str:
         return "BYOL tables" if self.has_paper else self.tables[0].layout.title
+
+    def write_command(self, table: Table) -> str:
+        """Return the command that computes the missing numbers of a table."""
+        profile = f" --profile {table.profile}" if table.profile else ""
+        seeds = f" --seeds {self.seeds}" if self.seeds else ""
+        return f"harness run {table.layout.name}{profile}{seeds}"
 
 
 @dataclass(frozen=True)
@@ -251,17 +258,6 @@ class TableProgress:
     def needs_runs(self) -> bool:
         """Return whether the table shows results of runs, and not settings or the sizes of datasets."""
         return any(number.run_keys for number in self.table.numbers.values())
-
-    @property
-    def command(self) -> str:
-        """Return the command that computes the missing numbers."""
-        layout = self.table.layout
-        profile = self.table.profile
-        if not profile:
-            return f"harness run {layout.name}"
-        if layout.name.startswith("table"):
-            return f"make {layout.name} PROFILE={profile}"
-        return f"harness run {layout.name} --profile {profile}"
 
 
 @dataclass(frozen=True)

@@ -364,13 +364,13 @@ def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path
     for section, table in (("begun", "table15a"), ("empty", "tableraft1")):
         fold = page.one("section", id=section).one("details", **{"class": "folded"})
         assert "open" not in fold.attributes
-        assert fold.children[0].one("code").text == f"make {table} PROFILE=laptop"
+        assert fold.children[0].one("code").text == f"harness run {table} --profile laptop"
 
 
 def test_a_page_without_results_says_how_to_begin() -> None:
     page = read(report_of(InMemoryResults()))
     assert tables_in(page, "tables") == []
-    assert page.one("section", id="tables").one("code").text == "make table5b PROFILE=laptop"
+    assert page.one("section", id="tables").one("code").text == "harness run table5b --profile laptop"
     assert tables_in(page, "empty") == ["table15a", "table5b", "tableraft1"]
 
 
@@ -437,3 +437,8 @@ def test_a_method_keeps_its_colour_in_a_table_of_settings() -> None:
     cells = collect_curves(report.tables, report.table_specs, report.results)["cells"]
     colours = {(cell.partition("_")[0], entry["colour"]) for cell, entry in cells.items()}
     assert colours == {("16:byol", choose_colour("BYOL")), ("16:simclr", choose_colour("SimCLR"))}
+
+
+def test_the_command_for_the_missing_numbers_has_the_seeds_of_the_page() -> None:
+    page = replace(sample_report(tables=["5b"]), seeds=5)
+    assert "harness run table5b --profile imagenet --seeds 5<" in render_page(page)

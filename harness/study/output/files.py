@@ -197,6 +197,8 @@ class _ReportWriter:
         table_ids = [table_id for table_id in self.report.tables if not self._is_custom(table_id)]
         if any(table_id in self.folders and table_id in self.table_specs for table_id in table_ids):
             page = replace(self._build_page(table_ids), judgements=tuple(judgements))
+            if self.study.request.states_seeds:
+                page = replace(page, seeds=max(len(table_spec.seeds) for table_spec in page.table_specs))
             self.report.add_files("page", [write_page(page, report_folder(self.study.variant), "index")])
 
     def _build_page(self, table_ids: Sequence[str]) -> Page:
