@@ -1,13 +1,19 @@
 """Define the random augmentations that turn an image into views."""
 
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Self
+from typing import Annotated, Any, Self
 
 from harness.core.from_dict import Bounds
 from harness.specs.bounds import HueShift, Interval, NonNegativeInt, Positive, PositiveInt, PositiveShare, Share
 
 # the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
 MIN_BLURRED_SIZE_PX = 20
+# the settings that turn an operation off, with the values that its parameters then get
+RESET_IF_ZERO: dict[str, dict[str, Any]] = {
+    "color_jitter_prob": {"brightness": 0.0, "contrast": 0.0, "saturation": 0.0, "hue": 0.0},
+    "operations": {"magnitude": 0},
+    "blur_prob": {"blur_sigma": (1.0, 1.0)},
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,12 +51,9 @@ class ViewSpec:
     def canonical(self) -> Self:
         """Reset the parameters of all operations that the view never applies, because they have no effect."""
         view = self
-        if view.color_jitter_prob == 0.0:
-            view = replace(view, brightness=0.0, contrast=0.0, saturation=0.0, hue=0.0)
-        if view.operations == 0:
-            view = replace(view, magnitude=0)
-        if view.blur_prob == 0.0:
-            view = replace(view, blur_sigma=(1.0, 1.0))
+        for switch, parameters in RESET_IF_ZERO.items():
+            if getattr(view, switch) == 0:
+                view = replace(view, **parameters)
         return view
 
     def without_no_ops(self, image_size: int, grey: bool) -> Self:

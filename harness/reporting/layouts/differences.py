@@ -24,6 +24,7 @@ from harness.config.find_files import short_name
 from harness.config.settings.names import EVALUATION_PREFIX, split_views
 from harness.core.text import join_words, shorten_hashes
 from harness.reporting.layouts.adapted_layout import add_paper_names
+from harness.specs.views import RESET_IF_ZERO
 
 _PRETRAINING_SIZE = "data.image_size"
 _EVALUATION_SIZE = "evaluate.data.image_size"
@@ -42,7 +43,9 @@ _UNSHOWN = re.compile(
     r"|model\.(weights|definition)\.(?!tensors_sha256|definition_sha256).*"
 )
 # details that are not worth a line merely because some rows lack them
-_DETAILS = re.compile(r"objective\.beta|data\.views\.(further\.\w+\.(?!count|size)|transform\.(?!sha256)).*")
+_DETAILS = re.compile(
+    r"objective\.beta|data\.views\.(further\.\w+\.(?!count|size)|transform\.(?!sha256)|(first|second)\.).*"
+)
 _OF_BUILT_IN_LOSS = ("objective.beta", "objective.normalization", "objective.scaled")
 _ABSENT = "--"
 _MOST_COLUMNS = 4  # with more rows to compare, the settings become the columns if there are fewer of them
@@ -178,6 +181,10 @@ def _list_settings(cell: Cell) -> dict[str, Any]:
     settings = dict(cell.settings_with_defaults)
     if method := cell.declared.method:
         settings |= {"objective.name": method.name} | dict.fromkeys((*method.unused, *_OF_BUILT_IN_LOSS))
+    for name, value in cell.settings_with_defaults.items():
+        view, _, switch = name.rpartition(".")
+        if switch in RESET_IF_ZERO and value == 0:
+            settings |= dict.fromkeys(f"{view}.{parameter}" for parameter in RESET_IF_ZERO[switch])
     return {name: value for name, value in settings.items() if value is not None}
 
 
