@@ -72,6 +72,7 @@ def test_two_methods_state_a_setting_of_the_objective_that_both_have() -> None:
         {"backbone": ["resnet18", "resnet34"]},
         {"grayscale_prob": [0, 0.5]},
         {"blur_prob": [0, 0.5]},
+        {"color_jitter_prob": [0, 0.5]},
         {"crop_scale": [[0.2, 1], [0.5, 1]]},
     ],
     ids=lambda grid: next(iter(grid)),
@@ -152,7 +153,7 @@ def test_a_sweep_of_a_papers_table_names_each_row_with_the_value_that_is_trained
 
 
 def test_the_caption_of_the_best_rows_of_a_papers_table_names_the_table(write_record: Callable[..., Record]) -> None:
-    declare(["sweep", "20", "--grid", "lr=0.1,0.2", "--name", "mine"])
+    declare(["sweep", "5a", "--grid", "lr=0.1,0.2", "--name", "mine"])
     cell_ids = expand_named("mine").cell_ids
     finish(write_record, "mine", {cell_id: 50.0 + place for place, cell_id in enumerate(cell_ids)})
-    assert "Table 20" in Study("mine.best").resolved.layouts["mine.best"].caption
+    assert "Table 5a" in Study("mine.best").report().tables["mine.best"].layout.caption
