@@ -50,8 +50,9 @@ def test_evaluate_gives_the_runs_of_run_under_a_new_name(workspace: Workspace, t
     assert workspace.show("mine").numbers == before
 
 
-def test_evaluate_drops_only_the_settings_that_the_new_evaluation_lacks(workspace: Workspace) -> None:
-    workspace.do("run byol --set evaluate.epochs=1 --set evaluate.image_size=8 --name mine")
+@pytest.mark.parametrize("epochs", ["--set evaluate.epochs=1", "--grid evaluate.epochs=1,2"])
+def test_evaluate_drops_only_the_settings_that_the_new_evaluation_lacks(workspace: Workspace, epochs: str) -> None:
+    workspace.do(f"run byol {epochs} --set evaluate.image_size=8 --name mine")
     assert mentions(workspace.do("evaluate mine --evaluate knn --name later").warnings, "evaluate.epochs")
     workspace.do("run byol --evaluate knn --set evaluate.image_size=8 --name same")
     assert list_runs(workspace, "later") == list_runs(workspace, "same")

@@ -93,12 +93,19 @@ def _list_finished_seeds(experiment: Experiment) -> tuple[int, ...]:
 
 
 def _drop_unfit_settings(experiment: Experiment, evaluations: Sequence[str]) -> Experiment:
-    """Drop the values that were set for the former evaluation if the new ones lack them, as kNN lacks epochs."""
+    """Drop the values that were stated for the former evaluation if the new ones lack them, as kNN lacks epochs."""
     known = Scope({}, dict.fromkeys(evaluations, "--evaluate")).evaluation_names
-    unfit = [name for name in experiment.set if name.startswith(EVALUATION_PREFIX) and not is_within_any(name, known)]
+    stated = (*experiment.set, *experiment.varied)
+    unfit = [name for name in stated if name.startswith(EVALUATION_PREFIX) and not is_within_any(name, known)]
     if unfit:
         print_notice(f"left out, because only the former evaluation has such a setting: {join_words(unfit)}")
-    return replace(experiment, set={name: value for name, value in experiment.set.items() if name not in unfit})
+
+    def keep_fit(settings: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in settings.items() if name not in unfit}
+
+    return replace(
+        experiment, set=keep_fit(experiment.set), grid=keep_fit(experiment.grid), paired=keep_fit(experiment.paired)
+    )
 
 
 def _forget_evaluation(experiment: Experiment) -> Experiment:
