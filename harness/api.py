@@ -49,7 +49,7 @@ def experiment(target: Target | Sequence[Target] = (), **options: Unpack[RunOpti
         )
     profile = choose_profile(list_target_profiles(targets.experiments, parsed.encoders))
     importer = Importer(profile, print_line, executes=not targets.has_files)
-    parsed = importer.import_from_options(use_full_names(parsed, targets.experiments))
+    parsed = importer.import_from_options(use_full_names(parsed, targets.experiments), targets.experiments)
     return modify_experiment(targets.experiments[0], parsed)
 
 

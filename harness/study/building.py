@@ -60,7 +60,7 @@ class Builder:
         """Apply options to a target; raise ConfigError if the result is invalid, or if its name is taken."""
         profile = self.importer.profile
         # What to run. The options may add recipes, so their encoders are imported afterwards.
-        experiment = self.importer.import_from_file(target)
+        experiment = self.importer.import_from_file(target, options)
         experiment = use_default_seeds(experiment, profile)
         experiment = modify_experiment(experiment, options)
         experiment = self.importer.import_from_recipes(experiment)

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from harness.config.experiment.definition import DATASET_KEYS, NO_EVALUATION
+from harness.config.experiment.definition import DATASET_KEYS, NO_EVALUATION, Experiment
 from harness.config.find_files import (
     DATASET_PREFIX,
     check_images_word,
+    recall_source,
     remember_source,
 )
 from harness.config.site_settings import data_folder
@@ -31,10 +32,12 @@ if TYPE_CHECKING:
 STORED_SIDE = 500
 
 
-def prepare_images(keys: Mapping[str, Any], say: Say) -> dict[str, str]:
-    """Return the dataset for each of `data` and `evaluate_on` that is among the keys of an experiment.
+def prepare_images(keys: Mapping[str, Any], experiments: Sequence[Experiment], say: Say) -> dict[str, str]:
+    """Return the dataset for each of `data` and `evaluate_on` that is among the keys of a file or of the options.
 
-    >>> prepare_images({"data": "dataset:cifar10", "seeds": 3}, print)
+    `experiments` have the keys of both places, because either may say how the training images are evaluated.
+
+    >>> prepare_images({"data": "dataset:cifar10", "seeds": 3}, [], print)
     {'data': 'cifar10'}
     """
     sources = {key: keys[key] for key in DATASET_KEYS if keys.get(key)}
@@ -46,7 +49,7 @@ def prepare_images(keys: Mapping[str, Any], say: Say) -> dict[str, str]:
         _check_source(source)
 
     training = sources.get("data") or sources["evaluate_on"]
-    if "evaluate_on" not in sources and keys.get("evaluate") in (NO_EVALUATION, [NO_EVALUATION]):
+    if "evaluate_on" not in sources and not any(_evaluates_on(training, merged) for merged in experiments):
         return {"data": _open_images(training, say, no_labels=True).manifest.dataset}
 
     labelled = sources.get("evaluate_on", training)
@@ -64,6 +67,15 @@ def prepare_images(keys: Mapping[str, Any], say: Say) -> dict[str, str]:
         problem = f"{seen} test images of {labelled} are also in {training}, so pretraining sees them without labels"
         print_notice(f"{problem}; use the same folder for pretraining and evaluation to exclude them")
     return {"data": trained.manifest.dataset, "evaluate_on": tested.manifest.dataset}
+
+
+def _evaluates_on(source: str, experiment: Experiment) -> bool:
+    """Return whether an experiment is evaluated on these images, or on an earlier copy of them."""
+    if NO_EVALUATION in experiment.evaluations:
+        return False
+    named = experiment.named_dataset
+    path = named if _is_path(named) else recall_source(named.removeprefix(DATASET_PREFIX))[0]
+    return bool(path) and os.path.realpath(path) == os.path.realpath(source)
 
 
 def _is_path(source: str) -> bool:

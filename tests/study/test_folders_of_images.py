@@ -168,6 +168,26 @@ def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -
     assert find_pretraining(together).images == len(FILES) - tested
 
 
+@pytest.mark.parametrize("folder", ["./photos", "./garden"])
+@pytest.mark.parametrize(("key", "value"), [("evaluate", "none"), ("evaluate_on", "digits")])
+def test_all_images_are_trained_on_wherever_the_evaluation_is_stated(folder: str, key: str, value: str) -> None:
+    start = "recipe: byol\nset: {batch_size: 30}\n"
+    Path("evaluation.yaml").write_text(f"{start}{key}: {value}\n")
+    Path("images.yaml").write_text(f"{start}data: {folder}\n")
+    option = f"--{key.replace('_', '-')}"
+    declare(["run", "evaluation.yaml", "--data", folder, "--name", "first"])
+    declare(["run", "images.yaml", option, value, "--name", "second"])
+    declare(["run", "first", "--data", folder, "--name", "again"])
+    for name in ("first", "second", "again"):
+        assert find_pretraining(harness.experiment(name)).images == len(FILES)
+
+
+def test_passing_the_evaluated_folder_again_keeps_its_test_images_out() -> None:
+    declare(make_command("run", "--data ./garden --evaluate-on ./garden"))
+    again = harness.experiment("mine", data="./garden")
+    assert find_pretraining(again).images == sum(by_hash(name) != "test" for name in FILES)
+
+
 def test_a_namesake_in_the_working_folder_is_not_trained_on() -> None:
     for name, content in list(FILES.items())[:40]:
         write_file(Path("other/photos", name.replace("/", "-")), content)
