@@ -61,7 +61,8 @@ class ResolvedStudy:
 
     Attributes:
         table_specs: the runs of the requested tables, and of any other cells that the figures and findings show.
-        patterns: the cells to run, as shell-style patterns; empty for all cells. `no-TABLE:CELL` leaves cells out.
+        patterns: the cells to run, as shell-style patterns; empty for all cells. `no-TABLE:CELL` leaves cells out,
+            and `TABLE:CELL` is a cell of only that table.
         finals: the final table of each search whose trials have ended, and in a report also of each sweep.
         only_finals: the names of the experiments of which the user has named only the final table.
         source: the results that are read instead of HARNESS_HOME, if any.
@@ -155,8 +156,12 @@ class ResolvedStudy:
             if not known:
                 problem = "no runs are declared for the requested names, so there are no cells to choose from"
                 raise ConfigError(f"--cell: {problem}")
-            matching = _match_names(self.selection, known)
-            table_specs = [table_spec.with_cells(matching) for table_spec in table_specs]
+            addresses = {f"{spec.name}:{cell_id}" for spec in table_specs for cell_id in spec.cell_ids}
+            matching = _match_names([pattern for pattern in self.selection if pattern not in addresses], known)
+            table_specs = [
+                spec.with_cells(matching | {cell for cell in spec.cell_ids if f"{spec.name}:{cell}" in self.selection})
+                for spec in table_specs
+            ]
         if exclusions := [pattern for pattern in self.patterns if pattern not in self.selection]:
             table_specs = _exclude_cells(exclusions, table_specs)
         return [table_spec for table_spec in table_specs if table_spec.cells]
