@@ -7,9 +7,21 @@ from typing import Any, NamedTuple
 
 from harness.config.expansion.stack import Stack
 from harness.config.place import Place
-from harness.config.settings.layers import BASE_LR, DATASET, EPOCHS, OPTIMIZER, WARMUP, Assignment, Layer, list_values
+from harness.config.settings.layers import (
+    BASE_LR,
+    BATCH_SIZE,
+    BN_BATCH_SIZE,
+    DATASET,
+    EPOCHS,
+    OPTIMIZER,
+    WARMUP,
+    Assignment,
+    Layer,
+    list_values,
+)
 from harness.config.settings.profile import IS_TOY, LENGTH_RULES, Profile
 from harness.core.errors import ConfigError
+from harness.core.text import join_words
 from harness.specs.datasets import is_public, original_facts
 from harness.specs.optimizers import find_algorithm
 from harness.specs.pretraining_checks import ENCODER_NAMES
@@ -51,6 +63,10 @@ def scale_settings(profile: Profile, stack: Stack, paper: Layer, dataset: Assign
     match list_values(scaled):
         case {"schedule.warmup_epochs": int(warmup), "schedule.epochs": int(epochs)} if warmup > epochs:
             del scaled[WARMUP]  # so that it follows the epochs
+    if BN_BATCH_SIZE in scaled and BATCH_SIZE in scaled and values[BN_BATCH_SIZE] == values[BATCH_SIZE]:
+        match scaled[BN_BATCH_SIZE].value, scaled[BATCH_SIZE].value:
+            case int(part), int(size) if part > 0 and size % part:  # only the batch size has reached its floor
+                scaled[BN_BATCH_SIZE] = scaled[BATCH_SIZE]
     tuned = {name for name, rule in rules.items() if rule.value.when and not rule.value.applies_to(stack.usual | facts)}
     return Scaling(rules, scaled, tuned)
 
@@ -124,6 +140,7 @@ def _look_up(table: Mapping[Any, Any], name: str, value: Any, where: str, interp
         return table[value]
     known = [entry for entry in table if isinstance(entry, int) and entry > 0]
     if not (interpolates and known and isinstance(value, int) and value > 0):
-        raise ConfigError(f"{where}: `table` has no entry for {value!r}")
+        remedy = f"a cell can have {join_words(table, 'or')}; an experiment's `set` and `grid` take any value"
+        raise ConfigError(f"{where}: `table` has no entry for {value!r}", remedy)
     _, nearest = min((abs(math.log(entry / value)), entry) for entry in known)
     return math.ceil(value * table[nearest] / nearest) if name in (EPOCHS, WARMUP) else table[nearest]

@@ -238,3 +238,16 @@ def test_one_variable_replaces_bfloat16(table_id: str, cell: str, monkeypatch: p
     monkeypatch.setenv("HARNESS_PRECISION", "fp16")
     with raises_naming(ConfigError, "HARNESS_PRECISION=fp16", "bfloat16", "float16", "float32"):
         expand_table(table_id, "cifar10", 1, cell)
+
+
+@pytest.mark.parametrize(("profile", "floor"), [("laptop", 16), ("cifar10", 64)])
+def test_batch_statistics_follow_a_batch_size_at_its_floor(table: Write, profile: str, floor: int) -> None:
+    table("  - {id: only, set: {schedule.batch_size: 384}}\n")
+    schedule = pretrainings_by_cell(expand_table("5b", profile, 1))["only"].schedule
+    assert (schedule.batch_size, schedule.bn_batch_size) == (floor, floor)
+
+
+def test_a_value_that_cannot_be_scaled_is_refused_with_the_alternatives(table: Write) -> None:
+    table("  - {id: only, set: {model.projector: [1024, 256]}}\n")
+    with raises_naming(ConfigError, 1024, 2048, "grid"):
+        expand_table("5b", "laptop", 1)
