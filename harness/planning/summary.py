@@ -173,7 +173,10 @@ def _mark(entries: Iterable[_Entry], setting: str) -> str:
 
 
 def _list_datasets(entries: Sequence[_Entry], setting: str) -> str:
-    return _list_names([title_dataset(entry.values[setting]) + _mark([entry], setting) for entry in entries])
+    by_title: dict[str, list[_Entry]] = {}
+    for entry in entries:
+        by_title.setdefault(title_dataset(entry.values[setting]), []).append(entry)
+    return _list_names(title + _mark(own, setting) for title, own in by_title.items())
 
 
 def _list_names(names: Iterable[str]) -> str:

@@ -360,3 +360,11 @@ def test_runs_too_large_for_one_gpu_are_named_before_the_time_with_a_profile_tha
 def test_no_profile_is_suggested_if_the_users_own_values_do_not_fit(capsys: pytest.CaptureFixture[str]) -> None:
     values = ("backbone=resnet50", "image_size=224", "batch_size=4096", "bn_batch_size=4096")
     assert told(capsys, "byol", *IMAGENET, "--gpu", "rtx4090", "--set", *values)["fitting_profile"] is None
+
+
+def test_a_dataset_is_named_once_if_only_one_row_states_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    recipe = tmp_path / "mine.yaml"
+    recipe.write_text("extends: byol\ndataset: digits\n", encoding="utf-8")
+    assert main(["plan", str(recipe), "simclr"]) == 0
+    (line,) = (line for line in capsys.readouterr().out.splitlines() if line.startswith("train:"))
+    assert line.count("digits") == 1
