@@ -61,6 +61,9 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     """Write the encoder of a run to a file for use in other projects."""
     from harness.study.encoders import exporting  # noqa: PLC0415  # imports torch
 
+    if form == "safetensors" and out and out.suffix in (".pt", ".pth"):
+        problem = f"{out} would be a safetensors file, which torch.load cannot read under this name"
+        raise ConfigError(problem, "add --format torchvision or --format timm, or end the name in .safetensors")
     site = read_site()
     reference = select_seed(parse_reference(address), seed)
     snapshot = None
@@ -69,7 +72,7 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
         key = snapshot.key if snapshot else resolve_run_key(reference, profile, site.store)
         if not site.store.has_spec(key):
             problem = f"{reference} was not trained with the {profile} profile (run {key})"
-            raise ConfigError(problem, "name its profile with --profile, or run it first")
+            raise ConfigError(problem, "check its seed and --profile, or run it first")
         spec: Spec = read_spec(site.store, key)
         size = find_image_size(spec) if isinstance(spec, ImportedEncoderSpec) else None
     else:

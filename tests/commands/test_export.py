@@ -112,3 +112,11 @@ def test_an_unwritable_results_file_gives_one_sentence(
     assert main(["export", "results", "--out", "file/results.json"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert mentions(line, "file/results.json")
+
+
+def test_safetensors_are_not_written_under_the_name_of_a_torch_file(
+    outside_checkout: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["export", "table5b:byol", "--out", "encoder.pth"]) == 2
+    assert mentions(capsys.readouterr().err, "encoder.pth", "--format")
+    assert not (outside_checkout / "encoder.pth").exists()
