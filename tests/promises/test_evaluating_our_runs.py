@@ -79,7 +79,7 @@ def test_evaluate_never_replaces_a_requested_seed_with_another(workspace: Worksp
 
 
 def test_evaluate_explains_how_to_select_the_best_cell_of_a_sweep(workspace: Workspace) -> None:
-    workspace.do("sweep byol --grid lr=0.2,0.4 --name mine")
+    workspace.do("run byol --grid lr=0.2,0.4 --name mine")
     assert mentions(workspace.do("evaluate mine --evaluate knn --cell best", code=2).warnings, "evaluate mine:best")
     workspace.do("evaluate mine:best --evaluate knn")
 
