@@ -210,3 +210,11 @@ def test_a_copy_for_another_profile_names_the_pilots_values(capsys: pytest.Captu
     assert "temperature" not in kept, "no profile chooses it"
     assert "epochs" not in plan_copy(capsys, "--profile", "cifar10", "--set", "epochs=20"), "the user has just chosen"
     assert plan_copy(capsys, "--seeds", "2") == ""
+
+
+def test_a_sweep_of_rows_that_one_entry_declares_has_a_final_table(write_record: Write) -> None:
+    declare(["sweep", "20", "--grid", "lr=0.1,0.2", "--name", "mine"])
+    cell_ids = expand_named("mine").cell_ids
+    finish(write_record, "mine", {cell_id: 50.0 + ("lr0.2" in cell_id) for cell_id in cell_ids})
+    winners = {cell.id: cell.settings["optimizer.base_lr"] for cell in expand_named("mine.best").compared_cells}
+    assert winners == dict.fromkeys(["l2", "layer", "none", "batch"], 0.2)

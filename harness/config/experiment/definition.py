@@ -3,6 +3,7 @@
 file_keys.py builds an experiment from the keys of a file, checks.py validates it, and writing.py gives its file.
 """
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
@@ -177,7 +178,8 @@ class Experiment:
     @property
     def has_final_table(self) -> bool:
         """Return whether this is a search, or a sweep of several methods, so that it has a table NAME.best."""
-        rows = len(self.cells) + len(self.trained_methods) + len(self.encoders)
+        listed = sum(math.prod(map(len, entry.grid.values())) for entry in self.cells)
+        rows = listed + len(self.trained_methods) + len(self.encoders)
         return bool(self.search or (rows > 1 and (self.grid or self.paired)))
 
     @property
