@@ -101,7 +101,7 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
         edges = []
         for setting, value in winner.declared.combination.items():
             tried = [combination[setting] for combination in combinations if setting in combination]
-            edge = _name_edge(value, tried)
+            edge = _name_edge(setting, value, tried)
             if edge and all(combination.get(setting) == value for combination in tied):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
@@ -111,12 +111,13 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
     return lines
 
 
-def _name_edge(value: object, tried: Sequence[Any]) -> str:
+def _name_edge(setting: str, value: object, tried: Sequence[Any]) -> str:
     """Return `largest` or `smallest` if a better value may lie outside the range tried; otherwise an empty string."""
     are_numbers = all(type(other) in (int, float) for other in tried)  # `isinstance` would accept True and False
     if not are_numbers or len(set(tried)) < 3:  # one of two values is always at an edge
         return ""
-    if value == max(tried):
+    has_reached_limit = value == 1 and setting.endswith(("tau_base", "_prob"))
+    if value == max(tried) and not has_reached_limit:
         return "largest"
     if value == min(tried) and value != 0:  # no setting goes below 0
         return "smallest"

@@ -11,6 +11,7 @@ from harness.cli import main
 from harness.planning.site import read_site
 from harness.reporting.figures.sweeps import draw_sweep_figure
 from harness.reporting.winner_warnings import BELOW_UNTRAINED, DEGRADED, NEAR_COLLAPSE
+from harness.reporting.winners import describe_edges
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.foreign_encoders import write_timm_folder
@@ -218,3 +219,10 @@ def test_a_sweep_of_rows_that_one_entry_declares_has_a_final_table(write_record:
     finish(write_record, "mine", {cell_id: 50.0 + ("lr0.2" in cell_id) for cell_id in cell_ids})
     winners = {cell.id: cell.settings["optimizer.base_lr"] for cell in expand_named("mine.best").compared_cells}
     assert winners == dict.fromkeys(["l2", "layer", "none", "batch"], 0.2)
+
+
+@pytest.mark.parametrize(("setting", "can_exceed_one"), [("tau", False), ("blur_prob", False), ("lr", True)])
+def test_a_winning_value_of_one_is_an_edge_only_if_a_larger_value_is_valid(setting: str, can_exceed_one: bool) -> None:
+    (table_spec,) = Study("byol", grid={setting: [0.5, 0.9, 1]}).resolved.table_specs
+    scores = {cell.id: float(cell.declared.trial) for cell in table_spec.cells}
+    assert bool(describe_edges(table_spec, scores)) == can_exceed_one
