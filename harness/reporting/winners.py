@@ -8,9 +8,16 @@ from typing import Any
 from harness.config.expansion.cell import Cell, group_comparable
 from harness.config.expansion.table_spec import TableSpec
 from harness.config.experiment.cells import BEST_CELL
-from harness.config.experiment.labels import lower_heading, title_dataset, title_method, title_row, title_settings
+from harness.config.experiment.labels import (
+    METHOD_COLUMN,
+    lower_heading,
+    title_dataset,
+    title_method,
+    title_settings,
+)
 from harness.core.text import join_words
 from harness.reporting.frame import choose_best_cell, score_cells, tabulate_results
+from harness.reporting.layouts.adapted_layout import name_swept_rows
 from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
 
@@ -105,7 +112,7 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
             if edge and all(combination.get(setting) == value for combination in tied):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
-            row = title_row(experiment, winner.declared)
+            row = name_swept_rows(table_spec).find_cell(winner.id).labels.columns[METHOD_COLUMN]
             where = f" on {title_dataset(winner.dataset)}" if has_several_datasets else ""
             lines.append(f"{row} scores best{where} with {join_words(edges)} tried.")
     return lines
