@@ -12,7 +12,7 @@ from harness.core.compile_cache import use_private_compile_cache
 from harness.core.custom_code import execute_code, explain_custom_error, list_custom_lines, refuse_uncopied_imports
 from harness.core.errors import CustomCodeError, UserError
 from harness.methods.base import Method, Outputs
-from harness.methods.siamese import Batch, Siamese, check_scalar
+from harness.methods.siamese import AFTER_UPDATE_STREAM, Batch, Siamese, check_scalar, share_random_numbers
 from harness.models.encoder import Encoder
 from harness.specs.code_file import read_code_copy
 from harness.specs.custom_method import TERM_PREFIX, range_limits
@@ -56,6 +56,7 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path, total:
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training loop overwrites"
             raise CustomCodeError(problem, "choose another name")
     method.name = identity.name
+    method.run_seed = spec.seed
     method.uses_labels = identity.labels
     method.declared_range = range_limits(identity.loss_range)
     return method
@@ -72,6 +73,7 @@ class CheckedMethod(Method):
 
     method_file: Path
     declared_range: tuple[float, float]
+    run_seed: int
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
@@ -105,7 +107,10 @@ class CheckedMethod(Method):
         return loss, outputs
 
     def after_update(self, step: int, total: int) -> None:
-        with torch.no_grad(), _explain_errors(self.method_file):
+        """Update the state with random numbers that are equal in all processes, whose copies must stay equal."""
+        words = [self.run_seed, step, 0, AFTER_UPDATE_STREAM]
+        device = next(self.parameters()).device
+        with torch.no_grad(), share_random_numbers(words, device), _explain_errors(self.method_file):
             super().after_update(step, total)
 
     def metrics(self) -> dict[str, float]:

@@ -19,13 +19,13 @@ from torch import Tensor
 from harness.core.errors import CustomCodeError, MethodRefusedError
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs, gather_in_one_process
-from harness.models.encoder import Encoder
 from harness.specs.custom_method import TERM_PREFIX
-from harness.specs.pretraining import PretrainSpec
 
 Views = tuple[Tensor, ...]  # one tensor for each view, with a row for each image
 SEE_DOCS = "see docs/methods.md"
-TERMS_STREAM = 1  # tells the seeds of `terms` from those of random layers, which also begin with the seed and the step
+# these tell the seeds of `terms` and `after_update` from those of random layers, which also begin with seed and step
+TERMS_STREAM = 1
+AFTER_UPDATE_STREAM = 2
 
 
 class Batch:
@@ -97,10 +97,7 @@ class Siamese(Ablation):
     """Runs the networks that `@method` declares on every view, and sums the terms that `terms` returns."""
 
     method_file: Path
-
-    def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
-        super().__init__(spec, encoder)
-        self._run_seed = spec.seed
+    run_seed: int
 
     def terms(self, batch: Batch) -> Tensor | dict[str, Tensor]:
         """Return the loss of the whole batch: a scalar, or a dict of scalars that are summed and logged."""
@@ -143,19 +140,25 @@ class Siamese(Ablation):
     @contextmanager
     def _as_in_one_process(self, device: torch.device) -> Iterator[None]:
         """Return a context in which nothing is left to gather, and all processes draw the same random numbers."""
-        words = [self._run_seed, self.step, self.microbatch, TERMS_STREAM]
-        seed = int(np.random.SeedSequence(words).generate_state(1)[0])
-        gpus = [device.index] if device.type == "cuda" else []
         shared = self.gather, self.offset
         self.gather, self.offset = gather_in_one_process, 0
         try:
-            with torch.random.fork_rng(gpus, device_type="cuda"):  # afterwards, each process draws its own numbers
-                torch.default_generator.manual_seed(seed)
-                for gpu in gpus:
-                    torch.cuda.default_generators[gpu].manual_seed(seed)
+            with share_random_numbers([self.run_seed, self.step, self.microbatch, TERMS_STREAM], device):
                 yield
         finally:
             self.gather, self.offset = shared
+
+
+@contextmanager
+def share_random_numbers(words: Sequence[int], device: torch.device) -> Iterator[None]:
+    """Return a context in which torch's random numbers depend only on `words`; afterwards, each process has its own."""
+    seed = int(np.random.SeedSequence(words).generate_state(1)[0])
+    gpus = [device.index] if device.type == "cuda" else []
+    with torch.random.fork_rng(gpus, device_type="cuda"):
+        torch.default_generator.manual_seed(seed)
+        for gpu in gpus:
+            torch.cuda.default_generators[gpu].manual_seed(seed)
+        yield
 
 
 def _is_switched_off(term: Any) -> bool:

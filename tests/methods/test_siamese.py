@@ -19,11 +19,12 @@ from harness.specs.views import FurtherViews
 from harness.training.compilation import compile_networks
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining
+from harness.training.state import seed_random_layers
 from harness.training.step import train_step
 from tests.support.gpu import GPU, forbid_host_waits
 from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_ranks, run_on_two_ranks
-from tests.support.runs.custom_methods import custom_method_spec, write_documented_method
+from tests.support.runs.custom_methods import custom_method_spec, write_documented_method, write_module_method
 from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, noise_views, pretrain_spec
 from tests.support.runs.task_checks import bitwise_equal
 
@@ -183,6 +184,23 @@ def test_random_numbers_leave_other_streams_alone(device: torch.device, tmp_path
     later = draw(write(tmp_path, DRAWS), device, earlier=5)["later"]
     torch.manual_seed(5)
     assert torch.equal(later, torch.cat([torch.rand(4), torch.rand(4, device=device).cpu()]))
+
+
+@DEVICES
+def test_after_update_draws_the_same_numbers_in_all_processes(device: torch.device, tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, after="self.centre.normal_()")
+
+    def draw_centre(seed: int, step: int, rank: int) -> Tensor:
+        state = initial_state(replace(custom_method_spec(path, statistics=4), seed=seed), device, method_file=path)
+        state.step = step
+        seed_random_layers(seed, step, rank)
+        train_step(state, [tuple(view.to(device) for view in noise_views(4))])
+        return state.method.get_buffer("centre").cpu()
+
+    usual = draw_centre(seed=0, step=0, rank=0)
+    assert torch.equal(draw_centre(seed=0, step=0, rank=1), usual)
+    assert not torch.equal(draw_centre(seed=0, step=1, rank=0), usual)
+    assert not torch.equal(draw_centre(seed=1, step=0, rank=0), usual)
 
 
 @pytest.mark.gpu
