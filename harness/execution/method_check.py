@@ -380,7 +380,7 @@ def _find_dead_settings(spec: PretrainSpec, file: Path, store: RunsFolder, small
                 if gradients != usual_gradients:
                     return False
                 changes_loss |= loss != usual_loss
-        except CustomCodeError as error:
+        except (CustomCodeError, RuntimeError) as error:  # another width may not fit the built-in networks
             if isinstance(error, MethodRefusedError) and value == 0 and value is not False:
                 raise  # a weight of 0 has hidden a term without a gradient
             return False  # the method need not accept the value that was tried

@@ -185,6 +185,17 @@ def test_a_changed_projector_must_reach_the_target(change: str, tmp_path: Path) 
     check(path)
 
 
+def test_a_setting_may_be_a_width_that_must_fit_the_predictor(tmp_path: Path) -> None:
+    change = (
+        "self.online.projector = MLP(encoder.features, (dim,)); self.target = build_target(self.online, spec.model)"
+    )
+    path = tmp_path / "mine.py"
+    path.write_text(
+        CHANGED_PROJECTOR.format(change=change).replace("spec, encoder):", "spec, encoder, dim: int = 16):")
+    )
+    check(path)
+
+
 @pytest.mark.parametrize("average", ["MovingAverage(encoder)", "torch.nn.ModuleList([MovingAverage(encoder)])"])
 def test_a_second_average_that_never_moves_is_named(average: str, runs: RunsFolder, tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
