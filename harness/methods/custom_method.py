@@ -44,9 +44,10 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path, total:
             )
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise CustomCodeError(f"{path}: {identity.name} has no encoder", "store it with `self.encoder = encoder`")
-    if not isinstance(dict(method.named_children()).get("encoder", encoder), Encoder):  # the property would hide it
-        problem = f"{path}: {identity.name} stores another module than the encoder as `self.encoder`"
-        raise CustomCodeError(problem, "choose another name")
+    for name, module in method.named_children():
+        if hasattr(type(method), name) and not isinstance(module, Encoder):
+            problem = f"{path}: {identity.name} stores a module as `self.{name}`, which its class already defines"
+            raise CustomCodeError(problem, "choose another name")
     untouched = Method()
     untouched.total = total
     untouched.views = len(spec.sized_views())

@@ -20,7 +20,12 @@ from harness.planning.cost import read_network_costs
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.messages import raises_naming
-from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec, write_documented_method
+from tests.support.runs.custom_methods import (
+    EXAMPLE_METHODS,
+    custom_method_spec,
+    write_documented_method,
+    write_module_method,
+)
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"
@@ -459,3 +464,9 @@ def test_a_constant_learning_rate_needs_no_search_through_the_schedule(tmp_path:
     train_step(state, [noise_views(8)])
     assert len(asked) <= len(state.optimizer.param_groups) < state.total
     assert {group["lr"] for group in state.optimizer.param_groups} == {0, max(map(schedule, range(state.total)))}
+
+
+def test_a_module_that_a_function_of_the_class_would_hide_is_named(tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, init="self.loss = torch.nn.MSELoss()")
+    with raises_naming(ConfigError, "mine.py", "self.loss"):
+        build_method(custom_method_spec(path), 0, path)
