@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError
 from harness.planning.plan import ENDED_STATUSES
 from harness.planning.site import read_site
 from harness.reporting.baseline import find_baseline_cell
+from harness.reporting.layouts.adapted_layout import name_swept_rows
 from harness.reporting.requested import list_requested_cells
 from harness.reporting.winners import describe_edges, find_winners, read_scores, require_validation_scores
 from harness.specs.metric_names import shown_name
@@ -62,6 +63,7 @@ class BestTrials:
         # the notes must name the methods as the final table does
         labels = _without_empty(experiment.display.labels | experiment.display.best.get("labels", {}))
         trials = replace(self.trials, experiment=self.trials.experiment.with_display(labels=labels)).relabel()
+        trials = name_swept_rows(trials)
         tuning = describe_search(experiment.search, trials) if experiment.search else describe_grid(trials)
         final = replace(
             experiment,

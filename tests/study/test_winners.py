@@ -219,6 +219,7 @@ def test_a_sweep_of_rows_that_one_entry_declares_has_a_final_table(write_record:
     finish(write_record, "mine", {cell_id: 50.0 + ("lr0.2" in cell_id) for cell_id in cell_ids})
     winners = {cell.id: cell.settings["optimizer.base_lr"] for cell in expand_named("mine.best").compared_cells}
     assert winners == dict.fromkeys(["l2", "layer", "none", "batch"], 0.2)
+    assert "No normalization" in expand_named("mine.best").experiment.origin.tuning
 
 
 @pytest.mark.parametrize(("setting", "can_exceed_one"), [("tau", False), ("blur_prob", False), ("lr", True)])

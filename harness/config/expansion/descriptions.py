@@ -131,7 +131,8 @@ def name_some_rows(cells: Sequence[Cell], among: Sequence[Cell]) -> str:
 
 def describe_tuning(table_spec: TableSpec, noun: str) -> str:
     """Return how many configurations each method tries, such as `4 trials for BYOL and 2 for SimCLR`."""
-    titles = {cell.row: cell.labels.row for cell in table_spec.all_cells}
+    labels = table_spec.experiment.display.labels
+    titles = {cell.row: labels.get(cell.row, cell.labels.original) for cell in table_spec.all_cells}
     uses = Counter(titles.values())
     parts: list[str] = []
     for row, count in table_spec.count_configurations().items():
