@@ -22,7 +22,7 @@ from harness.config.experiment.encoders import read_description
 from harness.config.experiment.labels import title_dataset
 from harness.reporting.baseline import compare_with_baseline
 from harness.reporting.frame import choose_best_cell, list_hidden_cells, score_cells, tabulate_results
-from harness.reporting.layouts.adapted_layout import find_used_values
+from harness.reporting.layouts.adapted_layout import find_used_values, name_swept_rows
 from harness.reporting.layouts.experiment_layout import sort_trials
 from harness.reporting.layouts.protocol_tables import (
     IMAGE_COUNT_TABLE,
@@ -112,7 +112,7 @@ def build_table(
         hidden_cells=hidden_cells,
         winners=winners,
         best_so_far=numbers[leader.id].get(leader.validation_metric) if leader else None,
-        edges=describe_edges(table_spec, scores),
+        edges=describe_edges(name_swept_rows(table_spec), scores) if scores else (),
         figure=lay_out_figure(layout, table_spec),
         rival_rows=rival_rows,
         scale_note=_describe_scale(layout, table_spec),

@@ -17,7 +17,6 @@ from harness.config.experiment.labels import (
 )
 from harness.core.text import join_words
 from harness.reporting.frame import choose_best_cell, score_cells, tabulate_results
-from harness.reporting.layouts.adapted_layout import name_swept_rows
 from harness.specs.metric_names import shown_name
 from harness.tracking.results import Results
 
@@ -112,7 +111,7 @@ def describe_edges(table_spec: TableSpec, scores: Mapping[str, float]) -> list[s
             if edge and all(combination.get(setting) == value for combination in tied):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
-            row = name_swept_rows(table_spec).find_cell(winner.id).labels.columns[METHOD_COLUMN]
+            row = winner.labels.columns[METHOD_COLUMN]
             where = f" on {title_dataset(winner.dataset)}" if has_several_datasets else ""
             lines.append(f"{row} scores best{where} with {join_words(edges)} tried.")
     return lines

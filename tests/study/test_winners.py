@@ -229,8 +229,10 @@ def test_a_winning_value_of_one_is_an_edge_only_if_a_larger_value_is_valid(setti
     assert bool(describe_edges(table_spec, scores)) == can_exceed_one
 
 
-def test_a_winner_at_the_edge_is_named_as_in_its_table() -> None:
-    (table_spec,) = Study("20", grid={"lr": [0.1, 0.2, 0.4]}).resolved.table_specs
-    scores = {cell.id: float(cell.declared.trial) for cell in table_spec.swept_rows["none"]}
-    (edge,) = describe_edges(table_spec, scores)
+def test_a_winner_at_the_edge_is_named_as_in_its_table(write_record: Write) -> None:
+    declare(["sweep", "20", "--grid", "lr=0.1,0.2,0.4", "--name", "mine"])
+    finish(
+        write_record, "mine", {cell.id: 50.0 + cell.declared.trial for cell in expand_named("mine").swept_rows["none"]}
+    )
+    (edge,) = Study("mine").report().tables["mine"].edges
     assert "No normalization" in edge
