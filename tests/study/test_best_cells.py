@@ -1,9 +1,10 @@
-"""Test `--cell best` for several sweeps."""
+"""Test `--cell best` for several sweeps, and for a final table."""
 
 import pytest
 
 import harness
 from harness.planning.site import read_site
+from tests.support.messages import raises_naming
 from tests.support.sweeps import declare
 from tests.support.written_runs import write_run
 
@@ -22,3 +23,9 @@ def test_the_best_cell_of_one_sweep_is_not_selected_in_another() -> None:
                 write_run(read_site().store, cell_seed.evaluation, results=results)
     requested = harness.Study(list(winners), cell="best").resolved.requested
     assert {(table.name, cell_id) for table in requested for cell_id in table.cell_ids} == set(winners.items())
+
+
+def test_the_best_cell_of_a_final_table_is_refused_instead_of_selecting_nothing() -> None:
+    declare(["sweep", "byol", "simclr", "--grid", "lr=0.2,0.4", "--name", "mine"])
+    with raises_naming(harness.ConfigError, "--cell best", "mine.best"):
+        harness.Study("mine.best", cell="best")
