@@ -148,7 +148,10 @@ def read_targets(given: Sequence[str | Experiment], source: Source | None = None
 
     left_out = []
     for word in exclusions:
-        left_out += _match_ids(word.removeprefix(EXCLUSION_PREFIX), "table", table_layout_ids(), ())
+        name = word.removeprefix(EXCLUSION_PREFIX)
+        if name.startswith("figure") or name in custom_names:
+            raise ConfigError(f"{word}: only tables of the papers can be left out", "name the targets that you want")
+        left_out += _match_ids(name, "table", table_layout_ids(), ())
     kept: list[Experiment] = []
     for experiment in experiments:
         if experiment.id not in left_out and experiment not in kept:

@@ -123,3 +123,8 @@ def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[st
     assert {one.table_id: list(one.cell_ids) for one in found} == left
     for one in found:
         assert {cell_seed.cell_id for cell_seed in one.cell_seeds} == set(one.cell_ids)
+
+
+def test_leaving_out_a_figure_is_refused_by_its_full_word() -> None:
+    with raises_naming(ConfigError, "no-figure3a"):
+        read_targets(["all", "no-figure3a"])
