@@ -108,8 +108,8 @@ def add_study_arguments(parser: ArgumentParser, *, lists_training: bool = True) 
         action="extend",
         default=[],
         metavar="CELL[,CELL]",
-        help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; reports "
-        "always include all cells",
+        help="only these cells, such as byol or 'byol_*,simclr'; no-table9:byol_152x3 leaves out a cell; the files "
+        "of a table always have all cells",
     )
     _add_flags(add, ExperimentOptions)
 
