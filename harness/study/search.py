@@ -161,10 +161,16 @@ def recall_experiment(name: str, profile: str) -> Experiment:
     experiment = find_experiment(name_owner(name))
     if experiment.is_packaged:
         return replace(experiment, precision=choose_precision())
-    if experiment.profile not in ("", profile):
-        problem = f"{experiment.name} has the {experiment.profile} profile, not {profile}"
-        raise ConfigError(problem, f"use --profile {experiment.profile}")
+    require_profile(experiment, profile)
     if not is_final_name(name):
         return experiment
     results = Results(read_site().store)
     return find_best_trials(experiment, expand_experiment(experiment, profile), results).declare_table()
+
+
+def require_profile(experiment: Experiment, profile: str) -> None:
+    """Raise ConfigError if the runs of a saved experiment belong to another profile."""
+    if experiment.profile not in ("", profile):
+        problem = f"{experiment.name} has the {experiment.profile} profile, not {profile}"
+        listing = f"`harness plan {experiment.name} --runs` lists the keys"
+        raise ConfigError(problem, f"use --profile {experiment.profile}, or name a run by its key ({listing})")

@@ -84,11 +84,19 @@ def test_evaluate_explains_how_to_select_the_best_cell_of_a_sweep(workspace: Wor
     workspace.do("evaluate mine:best --evaluate knn")
 
 
+def test_evaluate_with_another_profile_names_the_profile_and_accepts_a_run_key(workspace: Workspace) -> None:
+    workspace.do(TRAINING)
+    for encoder in ("mine", "mine:byol"):
+        refusal = workspace.do(f"evaluate {encoder} --profile cifar10", code=2).warnings
+        assert mentions(refusal, "--profile laptop", "harness plan mine --runs")
+    workspace.do(f"evaluate {read_key(workspace)} --profile cifar10 --dry-run")
+
+
 def test_evaluate_never_pretrains(workspace: Workspace, cheap_runs: CheapRuns, monkeypatch: pytest.MonkeyPatch) -> None:
     workspace.do(TRAINING)
     key = read_key(workspace)
     work = cheap_runs.work
-    for options in ("--seeds 2", "--seed 7", "--set schedule.epochs=3", "--profile cifar10"):
+    for options in ("--seeds 2", "--seed 7", "--set schedule.epochs=3"):
         assert mentions(workspace.do(f"evaluate mine {options}", code=2).warnings, "harness run mine")
     with monkeypatch.context() as patch, raises_naming(harness.ConfigError, "harness run mine"):
         patch.setenv("HARNESS_HOME", str(workspace.home))

@@ -17,7 +17,7 @@ from harness.config.experiment.cells import BEST_CELL
 from harness.config.experiment.definition import DEFAULT_EVALUATION, NO_EVALUATION, Experiment
 from harness.config.experiment.encoders import read_description
 from harness.config.experiment.options import choose_probe, parse_options
-from harness.config.experiment.reading import read_saved
+from harness.config.experiment.reading import find_experiment, read_saved
 from harness.config.find_files import PAPER_PROFILE, check_encoder_word
 from harness.config.settings.layers import DATASET
 from harness.config.settings.names import EVALUATION_PREFIX, name_evaluation_settings
@@ -29,6 +29,7 @@ from harness.specs.datasets import dataset_facts
 from harness.specs.run_key import is_within_any
 from harness.study.encoders.references import RunAddress, parse_reference
 from harness.study.resolved import ResolvedStudy
+from harness.study.search import require_profile
 from harness.tracking.code_version import find_all_changed_files, name_files
 from harness.tracking.results import Results
 
@@ -124,6 +125,7 @@ def refuse_pretraining(study: ResolvedStudy, name: str, *, redoes_changed: bool 
             run = f"seed {cell_seed.seed} of {name}:{cell_seed.cell_id} (run {key})"
             finished = results.finished([key])
             if not finished:
+                require_profile(find_experiment(name), study.profile)
                 problem = f"`evaluate` never pretrains, and {run} is {results.state(key)}"
                 raise ConfigError(problem, f"use `harness run {name}` with the same seeds and settings first")
             if redoes_changed and (files := find_all_changed_files(finished[0], cell_seed.specs, study.site.store)):
