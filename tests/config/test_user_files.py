@@ -122,6 +122,8 @@ def choose_values(spec: object, name: str, prefix: str) -> dict[str, Any]:
     """Return another value for a setting than the spec has, with the values that it needs."""
     if name == "steps" and find_value(spec, name) is None:  # fine-tuning counts either steps or epochs
         return {"steps": 3, "epochs": None, "retrain": "train+valid"}
+    if name == "crop" and isinstance(find_value(spec, name), int):  # segmentation needs 1 plus a multiple of 16
+        return {name: find_value(spec, name) + 16}
     if prefix + name in EXAMPLES:
         return EXAMPLES[prefix + name] or {name: find_value(spec, name).removesuffix("-synthetic")}
     section, _, last = name.rpartition(".")
