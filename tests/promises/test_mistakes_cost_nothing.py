@@ -98,7 +98,7 @@ ADAMW_FILES = {
     [
         ("byol_r50_300ep --set optimizer.name=adamw", "--set"),
         ("byol_r50_300ep --grid optimizer.name=lars,sgd", "--grid"),
-        ("supervised_r50 --set optimizer.name=adamw", "--set"),
+        ("supervised_r50 --set data.split=train --set optimizer.name=adamw", "--set"),
         ("--method adamw.yaml", "adamw.yaml:2"),
         ("--method later.yaml", "later.yaml:2"),
         ("cells.yaml", "cells.yaml:3"),
