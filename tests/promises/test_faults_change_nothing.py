@@ -46,7 +46,7 @@ def undisturbed(project: Path) -> tuple[bytes, object]:
 
 def run_until_signal(number: int, at_update: int, environment: dict[str, str]) -> None:
     os.environ.clear()
-    os.environ.update(environment)  # a fork server has the variables of the test that started it
+    os.environ.update(environment)  # the fork server lacks the variables of this test
 
     def send_when_due(update: int) -> None:
         if update == at_update:

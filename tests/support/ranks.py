@@ -6,9 +6,11 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import timedelta
+from multiprocessing import forkserver
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import torch
 import torch.distributed as dist
@@ -16,6 +18,8 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 
 # The fork server imports these modules once, because importing them would take each rank several seconds.
 _PRELOADED_MODULES = ["harness.execution.run", "torch._dynamo", "hypothesis", "pytest"]
+# The fork server outlives the test that starts it, so it gets the variables from before the first test.
+_SERVER_ENVIRONMENT = dict(os.environ)
 
 
 @contextmanager
@@ -31,6 +35,8 @@ def pretend_rank0(world: int) -> Iterator[None]:
 def preloaded_process_context() -> ForkServerContext:
     """Return a context of multiprocessing whose processes have already imported torch and the harness."""
     multiprocessing.set_forkserver_preload(_PRELOADED_MODULES)
+    with mock.patch.dict(os.environ, _SERVER_ENVIRONMENT, clear=True):
+        forkserver.ensure_running()
     return multiprocessing.get_context("forkserver")
 
 
