@@ -411,14 +411,8 @@ def _compute_moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
     """Return the mean and biased variance of each view in this process, in single precision or higher: (views, C)."""
     if torch.compiler.is_compiling():
         wide = _at_least_float32(x.unflatten(0, (views, -1)))
-        over = [1, *range(3, wide.ndim)]
-        # Two plain sums are faster than Welford's recurrence in `var_mean`. They are taken around each channel's first
-        # value, because E[x^2] - E[x]^2 would lose the variance of a channel with a large mean.
-        first = wide[:, 0].reshape(views, x.shape[1], -1)[:, :, 0]
-        shifted = wide - _broadcast_over_views(first, wide)
-        shifted_mean = shifted.mean(over)
-        variance = shifted.square().mean(over) - shifted_mean.square()
-        return first + shifted_mean, variance.clamp_min(0)
+        variance, mean = torch.var_mean(wide, [1, *range(3, wide.ndim)], correction=0)
+        return mean, variance
     # torch's kernel for CPUs rounds the statistics to the precision of its input; the one for GPUs does not
     parts = (x if is_accelerator(x.device) else _at_least_float32(x)).chunk(views)
     each = [torch.batch_norm_update_stats(part, None, None, 0.0) for part in parts]

@@ -17,34 +17,25 @@ from torch.utils.checkpoint import checkpoint
 from harness.models.encoder import Encoder
 from harness.models.initialisation import initialise_weights
 from harness.models.norm import BatchNorm, Norm, StandardisedConv2d, ViewsInBatch, build_norm
-from harness.models.stem import MaxPool, convolve_patches
 
 
 class Convolution(nn.Conv2d):
-    """A convolution that is computed in a faster form in two cases.
+    """A convolution that a CPU trains as one matrix product, if it has many channels and a small output.
 
-    A compiled 7x7 convolution of images works on patches; see `convolve_patches`.
-
-    A CPU trains a convolution as one matrix product, if it has many channels and a small output. torch's kernel for
-    CPUs is slow if the weights do not fit into the cache, and each is used for only a few positions of an image. This
-    is the case in the last stage of a ResNet for images of up to 96 pixels.
+    torch's kernel for CPUs is slow if the weights do not fit into the cache, and each is used for only a few positions
+    of an image. This is the case in the last stage of a ResNet for images of up to 96 pixels.
     """
 
     LEAST_CHANNELS, LARGEST_SIDE = 512, 3
 
     def forward(self, x: Tensor) -> Tensor:
         """Apply the convolution to maps (B, C, H, W)."""
-        if torch.compiler.is_compiling() and self._is_faster_on_patches():
-            return convolve_patches(x, self.weight)
         if torch.compiler.is_compiling() or not self._is_faster_as_product(x):
             return self._conv_forward(x, self.weight, self.bias)
         padded = F.pad(x.permute(0, 2, 3, 1), (0, 0, 1, 1, 1, 1))
         patches = padded.unfold(1, 3, self.stride[0]).unfold(2, 3, self.stride[1]).movedim(3, -1).flatten(3)
         # with channels_last, the weights are already stored in the order of a patch: row, column, channel
         return F.linear(patches, self.weight.permute(0, 2, 3, 1).flatten(1), self.bias).permute(0, 3, 1, 2)
-
-    def _is_faster_on_patches(self) -> bool:
-        return (self.in_channels, self.kernel_size, self.stride, self.padding) == (3, (7, 7), (2, 2), (3, 3))
 
     def _is_faster_as_product(self, x: Tensor) -> bool:
         if self.out_channels < self.LEAST_CHANNELS or max(x.shape[2:]) > self.LARGEST_SIDE * self.stride[0]:
@@ -162,7 +153,7 @@ class ResNet(Encoder):
         stem_stride = 1 if architecture.stem == "cifar" else 2
         self.conv1 = build_convolution(3, base, stem_kernel, stem_stride, norm=norm)
         self.bn1 = build_norm(base, norm)
-        self.pool = MaxPool(3, 2, 1) if architecture.stem == "imagenet" else nn.Identity()
+        self.pool = nn.MaxPool2d(3, 2, 1) if architecture.stem == "imagenet" else nn.Identity()
         self.stem = Stem()
         stages = [(depth, base * 2**i) for i, depth in enumerate(architecture.depths)]
         self.build_stages(architecture.block, stages, norm)

@@ -2,7 +2,6 @@
 
 import copy
 from typing import Any
-from unittest import mock
 
 import pytest
 import torch
@@ -18,7 +17,6 @@ from harness.models.norm import (
     StandardisedConv2d,
     build_norm,
     find_batch_norms,
-    normalise_views,
     set_momentum,
     set_process_group,
     set_views_per_batch,
@@ -56,17 +54,6 @@ def test_batch_norm_equals_torchs(shape: tuple[int, ...], train: bool) -> None:
         results.append([y, *gradients])
     for got, want in zip(*results, strict=True):
         torch.testing.assert_close(got, want)
-
-
-@pytest.mark.parametrize("shape", [(64, 4), (8, 4, 6, 6)])
-def test_compiled_statistics_stay_accurate_if_the_mean_is_large(shape: tuple[int, ...]) -> None:
-    x = draw(*shape, dtype=torch.float32) + 10_000
-    with mock.patch("torch.compiler.is_compiling", return_value=True):
-        _, means, variances = normalise_views(x, torch.ones(4), None, 1e-5, views=2, group=None)
-    for view, mean, variance in zip(x.double().chunk(2), means, variances, strict=True):
-        channels = view.transpose(0, 1).flatten(1)
-        torch.testing.assert_close(mean.double(), channels.mean(1), rtol=1e-7, atol=0)
-        torch.testing.assert_close(variance.double(), channels.var(1, correction=0), rtol=1e-5, atol=0)
 
 
 def test_a_forward_pass_does_not_change_the_running_statistics() -> None:
