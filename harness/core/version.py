@@ -1,3 +1,3 @@
 """The version of the harness. pyproject.toml reads it, and tests compare it with every file that repeats it."""
 
-VERSION = "0.12.0"
+VERSION = "0.13.0"
