@@ -57,7 +57,13 @@ def test_two_workers_make_the_same_updates_as_one(
 ) -> None:
     key = run_key(photos)
     cell_seed = replace(
-        two_cells.cell_seeds[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
+        two_cells.cell_seeds[0],
+        encoder=photos,
+        encoder_key=key,
+        evaluation=photos,
+        evaluation_key=key,
+        evaluation_config=None,
+        candidates=(),
     )
     plan = plan_tables(keep_only(two_cells, cell_seed))
     said = list[str]()
