@@ -409,9 +409,10 @@ class RandomCommands:
         """Accept an edit and then undo it, so that the general rules show whether the acceptance hides other edits."""
         model = self.model
         before = model.shown[target]
+        seeds = ("--seeds", str(MOST_SEEDS)) if target.name == TABLE else ()  # the seeds that the model shows
         with model.check_step():
             write_version(SHARED_CODE, 2)
-            model.command("accept-code", *self._address(target), "--reason", "a test", "--yes")
+            model.command("accept-code", *self._address(target), *seeds, "--reason", "a test", "--yes")
             accepted = model.show(target)
             write_version(SHARED_CODE, model.versions[SHARED_CODE])
         assert accepted.numbers == before.numbers
