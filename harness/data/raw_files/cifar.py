@@ -1,6 +1,7 @@
 """Read and write the files that CIFAR-10 and CIFAR-100 have in common.
 
-The images are read from the original Python pickles or from parquet files, which contain the images in the same order.
+The images are read from the original Python pickles or from parquet files. They are named by their position, so a
+source with another order gives another validation split.
 """
 
 import io
